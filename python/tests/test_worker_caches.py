@@ -88,7 +88,21 @@ def test_entries_are_saved_although_a_voter_that_has_moved_is_still_listed(tmp_p
         with flocked(listing := tmp_path / "addresses/former-voter.bruit-node"):
             listing.write_text("127.0.0.1:1")
             left = pool.submit(node.__exit__, None, None, None)
-            until(lambda: is_locked(tmp_path / "gate"), 60)
+            until(lambda: left.done() or is_locked(tmp_path / "gate"), 60)
+        left.result()
+    assert read(tmp_path, 2) == PAGES
+
+
+@pytest.mark.unix("flock")
+def test_entries_are_saved_although_a_worker_that_has_left_is_still_a_member(tmp_path):
+    node = bruit.worker(tmp_path, edition=2)
+    node.cache("pages", timeout=60).set_many(PAGES)
+    meta, key = dict(node.member(node.name).meta), (tmp_path / "key").read_text().strip()
+    with concurrent.futures.ThreadPoolExecutor() as pool:
+        with bruit.join("worker-9", bind="127.0.0.1:0", seeds=node.address, keys=key, meta=meta):
+            until(lambda: len(node.members().tagged("worker.catalog")) == 2, 60)
+            left = pool.submit(node.__exit__, None, None, None)
+            until(lambda: left.done() or is_locked(tmp_path / "gate"), 60)
         left.result()
     assert read(tmp_path, 2) == PAGES
 

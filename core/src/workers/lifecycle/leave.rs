@@ -13,6 +13,7 @@ use crate::node::handle::InternalHandle;
 use crate::types::{NodeState, Wait};
 use bruit_os::clock;
 use bruit_proto::error::{Code, Error, Result};
+use bruit_proto::view::Member;
 
 /// How long the last worker waits for a successor, which has to import the application first. Not derived.
 const SUCCESSOR: Duration = Duration::from_secs(10);
@@ -53,13 +54,14 @@ impl Inner {
         {
             voter.outlast_lease(node);
         }
-        self.enter_gate(node)?;
+        self.await_turn(node, catalog)?;
         if is_supervised && is_only_holder(node, catalog) && !self.proves_last(node) {
             self.await_successor(node)?;
+            self.await_turn(node, catalog)?;
         }
         let is_shared = || {
             let (digest, mut peers) = (catalog.scan()?, other_workers(node)?);
-            peers.retain(|peer| peer.meta.get(TAG).is_some_and(|it| **it == *self.settings.machine.as_bytes()));
+            peers.retain(|peer| self.is_on_this_machine(peer));
             let has_heir = peers.iter().any(|peer| peer.has(&format!("{DIGEST_KEY}={digest}")));
             self.held.lock().has_heir = has_heir;
             Ok(has_heir || peers.is_empty())
@@ -70,6 +72,22 @@ impl Inner {
         // A replica that leaves before it knows its replica set stores none, and its successor could confirm nothing
         // alone.
         catalog.wait_for_majority(clock::instant() + STEP)
+    }
+
+    /// Enters the gate. The worker that has just passed it may still be in the view, and must not be taken for an heir
+    /// to the caches. Its address is no longer listed.
+    fn await_turn(&self, node: &Arc<Shared>, catalog: &Catalog) -> Result<()> {
+        self.enter_gate(node)?;
+        let is_view_current = || {
+            let (peers, listed) = (other_workers(node)?, self.listed_others(node)?);
+            let is_listed = |peer: &Arc<Member>| listed.iter().any(|it| it.socket() == Some(peer.address));
+            Ok(!has_entries(catalog) || peers.iter().filter(|peer| self.is_on_this_machine(peer)).all(is_listed))
+        };
+        self.closed.poll(STEP, is_view_current).map(drop)
+    }
+
+    fn is_on_this_machine(&self, worker: &Member) -> bool {
+        worker.meta.get(TAG).is_some_and(|machine| **machine == *self.settings.machine.as_bytes())
     }
 
     /// Other members could outdate saved caches, and a reloading server stops its old workers before the new ones have
@@ -86,7 +104,7 @@ impl Inner {
             }
             expected = if self.settings.succession() == Succession::Likely { clock::instant() } else { expected };
         }
-        self.enter_gate(node)
+        Ok(())
     }
 
     fn record_departure(&self, node: &Arc<Shared>, is_last: bool) -> Result<()> {
@@ -120,6 +138,9 @@ impl Inner {
 
 /// Whether this worker has cache entries, and no other worker to give them to.
 fn is_only_holder(node: &Arc<Shared>, catalog: &Catalog) -> bool {
-    other_workers(node).is_ok_and(|others| others.is_empty())
-        && catalog.caches().iter().any(|cache| cache.stats().is_ok_and(|stats| stats.entries > 0))
+    other_workers(node).is_ok_and(|others| others.is_empty()) && has_entries(catalog)
+}
+
+fn has_entries(catalog: &Catalog) -> bool {
+    catalog.caches().iter().any(|cache| cache.stats().is_ok_and(|stats| stats.entries > 0))
 }
