@@ -63,7 +63,7 @@ def test_channels_and_groups_span_members(bruit_cluster):
             await a.group_send("hall", large)
             await a.send(healthy, large)
             assert [await c.receive(healthy) for _ in range(2)] == [large, large]
-        with pytest.raises(MessageTooLarge, match="max_broadcast"):
+        with pytest.raises(MessageTooLarge, match="exceeds 4 MiB.*max_broadcast"):
             await a.group_send("room", {"data": bytes(4 << 20)})
         with pytest.raises(ValueError, match="another process"):
             await a.receive(healthy)

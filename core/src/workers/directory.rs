@@ -23,7 +23,8 @@ pub(super) type Key = Zeroizing<[u8; 32]>;
 
 /// Creates the directory if necessary, and refuses one that another user controls.
 pub(super) fn open(node: &Arc<Shared>, directory: &Path) -> Result<()> {
-    create(directory)?;
+    let remedy = "pass a directory on a local disk that this user can write";
+    create(directory).map_err(|error| Error { text: format!("{}; {remedy}", error.text), ..error })?;
     vet(node, directory)
 }
 

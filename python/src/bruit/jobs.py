@@ -96,7 +96,7 @@ def cron(
 def _cron_schedule(expression: str, timezone: Union[str, datetime.tzinfo]) -> _native.Schedule:
     try:
         zone = timezone if isinstance(timezone, datetime.tzinfo) else zoneinfo.ZoneInfo(timezone)
-    except (zoneinfo.ZoneInfoNotFoundError, ValueError, OSError):
+    except (zoneinfo.ZoneInfoNotFoundError, ValueError, TypeError, OSError):
         raise InvalidError(
             f"cron: unknown time zone {timezone!r}; use an IANA name such as 'Europe/Paris', or install the tzdata package"
         ) from None

@@ -160,7 +160,8 @@ impl<R: Replicated + ?Sized> Session<R> {
             !acks.replicas.missing().contains(&seat.name) && !listed.is_some_and(is_doubted)
         };
         if stores.is_created && stores.catalog.has_majority(is_live) && !self.replica.is_complete() {
-            return ("the stores have not synchronized it".into(), "run `bruit stores` and `bruit doctor`");
+            let remedy = "run `bruit stores` and `bruit doctor`; after restoring most stores, run `bruit stores reset`";
+            return ("the stores have not synchronized it".into(), remedy);
         }
         stores.obstacle(|seat| survey.has_answered(stores, seat).unwrap_or_else(|| is_live(seat)))
     }

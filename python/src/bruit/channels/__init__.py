@@ -197,8 +197,10 @@ class ChannelLayer(BaseChannelLayer):  # type: ignore[misc]
     def _frames(self, operation: str, name: str, argument: object, option: str) -> list[bytes]:
         """Split an operation only if it exceeds this option, because release 0.1.2 cannot join the parts."""
         frame = bytes(msgpack.packb((operation, name, argument)))
-        if len(frame) <= _PART or len(frame) + len(self._topic) <= _size(self.node.get(option)) or len(frame) > _FRAME_MAX:
+        if len(frame) <= _PART or len(frame) + len(self._topic) <= _size(self.node.get(option)):
             return [frame]
+        if len(frame) > _FRAME_MAX:
+            raise MessageTooLarge(f"{name}: a message of {len(frame)} bytes exceeds 4 MiB; send less, or raise {option}")
         number = secrets.token_hex(12)
         return [msgpack.packb(("part", number, (at, len(frame), frame[at : at + _PART]))) for at in range(0, len(frame), _PART)]
 
