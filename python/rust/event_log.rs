@@ -159,7 +159,12 @@ impl EventLog {
 
     fn __len__(&self, py: Python<'_>) -> PyResult<usize> {
         let log = self.log()?;
-        Ok(usize::try_from(py.detach(|| log.try_len()).or_raise()?).unwrap_or(usize::MAX))
+        Ok(usize::try_from(py.detach(|| log.len())).unwrap_or(usize::MAX))
+    }
+
+    fn try_len(&self, py: Python<'_>) -> PyResult<u64> {
+        let log = self.log()?;
+        py.detach(|| log.try_len()).or_raise()
     }
 
     fn close(&self, py: Python<'_>) -> PyResult<()> {

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
 import pathlib
 import tarfile
 
 import bruit
+import bruit.aio
 import pytest
 from agents import CALM, KEY, LINUX
 from conftest import flocked, until
@@ -56,6 +58,24 @@ def test_only_the_voter_holds_data(tmp_path):
         bruit.worker(tmp_path, edition=1)
 
 
+@pytest.mark.unix("SIGSTOP")
+def test_the_length_of_a_log_follows_the_store_without_blocking_an_event_loop(tmp_path, script):
+    async def main():
+        async with bruit.aio.worker(tmp_path, edition=2, store_timeout="60s") as node:
+            log = await node.log("orders").settled(60)
+            await log.append(b"second")
+            assert len(log) == 2
+            with worker(tmp_path) as other:
+                other.log("orders").append(b"third")
+            until(lambda: len(log) == 3, 60)
+            host.pause()
+            assert len(log) == 3
+            host.resume()
+
+    (host := script(HOST, str(tmp_path))).expect("up", 90)
+    asyncio.run(main())
+
+
 @pytest.mark.parametrize("ending", ["kill", "leave"])
 def test_no_confirmed_write_is_lost_when_the_store_moves(tmp_path, script, ending):
     (host := script(HOST, str(tmp_path))).expect("up", 90)
@@ -86,6 +106,12 @@ def test_a_tilde_does_not_become_a_directory(tmp_path, monkeypatch):
     with pytest.raises(bruit.InvalidError, match="only a shell expands ~"):
         worker("~/shop")
     assert not [*tmp_path.iterdir()]
+
+
+def test_a_file_is_refused_as_the_directory(tmp_path):
+    (tmp_path / "shop").touch()
+    with pytest.raises(bruit.IoError, match="pass a directory on a local disk that this user can write"):
+        worker(tmp_path / "shop")
 
 
 def test_reconfiguring_a_worker_keeps_its_key_and_tag(tmp_path):

@@ -76,8 +76,9 @@ pub struct Client {
     stores: Vec<RunId>,
     /// With `keep_unacked`: what it may append without asking, and until when.
     room: Option<(Room, Instant)>,
-    /// The size of the log, as a store has last reported it.
+    /// The size of the log as a store has last reported it, plus the events that were confirmed since.
     pub(crate) events: u64,
+    recount: Option<CallId>,
     pub(crate) cursors: SortedMap<u64, Cursor>,
 }
 
@@ -118,6 +119,7 @@ impl Log {
             stores: Vec::new(),
             room: None,
             events: 0,
+            recount: None,
             cursors: SortedMap::new(),
         }));
         self.drop_copy();
@@ -209,6 +211,14 @@ impl Log {
         Some(id)
     }
 
+    /// Makes a client ask a store for [`Log::events`], unless it is asking already. Run the log's worker next.
+    pub fn recount(&mut self, now: Now, out: &mut Outcome) {
+        if let Some(client) = &mut self.client {
+            client.recount.get_or_insert_with(|| client.calls.begin(now.mono, Request::Stats));
+            self.step_client(now, out);
+        }
+    }
+
     /// The reply, and the bytes that follow it.
     pub fn take_reply(&mut self, id: &CallId) -> Option<(Reply, Vec<u8>)> {
         let client = self.client.as_mut()?;
@@ -248,6 +258,9 @@ impl Log {
         match (ack_messages::split(body), &mut self.client) {
             (Ok(Some(((number, reply), rest))), Some(client)) => {
                 out.has_news |= client.calls.on_reply(now.mono, from, number, reply, rest);
+                if let Some(call) = client.recount.take_if(|call| client.calls.is_answered(call)) {
+                    self.take_reply(&call);
+                }
             }
             (Err(_), _) => self.counts.malformed += 1,
             _ => {}
@@ -275,6 +288,7 @@ impl Log {
         for batch in client.unconfirmed.drain(..done.map_or(0, |at| at + 1)) {
             client.unconfirmed_bytes -= batch.messages.iter().map(Vec::len).sum::<usize>();
             batch.wait.into_iter().for_each(|wait| self.peers.acks.stop_waiting(wait));
+            client.events += batch.last.saturating_sub(client.confirmed);
             (client.confirmed, client.progressed_at) = (batch.last, now.mono);
             client.resend_at = Some(now.mono + patience * RESEND);
         }

@@ -516,12 +516,16 @@ impl EventLog {
         self.0.log.is_ordered
     }
 
-    /// Like [`EventLog::try_len`], but returns a client's last known count if no store answers.
+    /// Returns the approximate number of retained events, without blocking. A client returns the last count that it
+    /// knows, and asks a store in the background.
     pub fn len(&self) -> u64 {
-        self.try_len().unwrap_or_else(|_| self.0.log.read(Log::events))
+        match self.0.check() {
+            Ok(()) => logs::count(&Member(&self.0.node), &*self.0.log),
+            Err(_) => self.0.log.read(Log::events),
+        }
     }
 
-    /// Returns the approximate number of retained events. A client asks a store, and blocks for up to `store_timeout`.
+    /// Like [`EventLog::len`], but a client waits for the store's answer, for up to `store_timeout`.
     pub fn try_len(&self) -> Result<u64> {
         if self.0.log.read(Log::is_client) { Ok(self.stats()?.events) } else { Ok(self.0.log.read(Log::events)) }
     }

@@ -67,7 +67,7 @@ class EventLogBase:
 
     def __len__(self) -> int:
         """Return the approximate number of events that this member retains. A client asks a store, as `stats` does."""
-        return len(self._log)
+        return self._log.try_len()
 
     def __bool__(self) -> bool:
         return True

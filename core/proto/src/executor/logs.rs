@@ -418,6 +418,15 @@ pub fn begin_call(host: &impl Host, log: &(impl LogLock + ?Sized), request: Requ
     step(host, log, |log, actions| log.call(host.now(), request, actions)).inspect(|_| log.wake_own_worker(host))
 }
 
+/// Returns the number of events without waiting. A client also asks a store, for the next call.
+pub fn count(host: &impl Host, log: &(impl LogLock + ?Sized)) -> u64 {
+    if log.lock(|log| log.log().is_client()) {
+        step(host, log, |log, actions| log.apply(host.now(), actions, |log, out| log.recount(host.now(), out)));
+        log.wake_own_worker(host);
+    }
+    log.lock(|log| log.log().events())
+}
+
 /// Waits briefly until a store has the positions of a client's named readers.
 pub(super) fn await_places(host: &impl Host, log: &(impl LogLock + ?Sized)) {
     let is_pending = || step(host, log, |log, actions| log.log().is_client() && log.commit_places(host.now(), actions));

@@ -65,6 +65,10 @@ class EventLog(EventLogBase):
         event.done()
     """
 
+    def __len__(self) -> int:
+        """Like `len` of a `bruit.EventLog`, but a client returns its last known count, and refreshes it in the background."""
+        return len(self._log)
+
     async def append(self, data: Payload, topic: str = "", *, idempotency_key: Optional[IdempotencyKey] = None) -> Appended:
         """See `bruit.EventLog.append`. A cancelled call may still append the event."""
         return await self.append_all([(topic, data)], idempotency_key=idempotency_key)
