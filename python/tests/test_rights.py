@@ -176,7 +176,7 @@ def use_cache(cell):
 
 def consume(cell):
     """take jobs from work queues"""
-    own, got = cell.log.consume("g", timeout=30), []
+    own = cell.log.consume("g", timeout=30)
     next(own).ack()
     own.close()
     cell.log.append(b"job")

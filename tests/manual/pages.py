@@ -12,8 +12,8 @@ from collections.abc import Iterator
 ROOT = pathlib.Path(__file__).resolve().parents[2]
 DOCS = ROOT / "docs"
 RESULTS = ROOT / "bench" / "results"
-OUTSIDE_DOCS = ("README.md", "CHANGELOG.md", "CONTRIBUTING.md", "SECURITY.md", "python/README.md")
-OUTSIDE_DOCS += ("examples/README.md", "examples/sim/README.md")
+OUTSIDE_DOCS = ["README.md", "CHANGELOG.md", "CONTRIBUTING.md", "SECURITY.md", "python/README.md"]
+OUTSIDE_DOCS += ["examples/README.md", "examples/sim/README.md"]
 GENERATED = {"build", "target", "__pycache__", "node_modules"}
 
 
