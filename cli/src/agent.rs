@@ -78,6 +78,7 @@ impl Agent {
         let rpc = config.rpc_address.as_deref().map(rpc::bind).transpose()?;
         let sink = LogSink::new(config.log.of_node(), |level, _, text| log(level, text));
         let node = Node::new_with(&config.node, None, Default::default(), Some(sink))?;
+        node.prefer_disk();
         let handlers = Handlers::new(&node, &config)?;
         node.start()?;
         if let Some(file) = config.name_file().filter(|_| config.node.name.is_empty())

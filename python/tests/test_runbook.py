@@ -3,6 +3,7 @@
 import pathlib
 import re
 import shlex
+import signal
 import subprocess
 
 import pytest
@@ -76,6 +77,17 @@ def test_lost_voters(fleet, agents, title, lost, new):
     follow(agents, title)
     works(agents["d"])
     until(lambda: agents["a"].attempt("doctor")[0] == 0, LIMIT)
+
+
+@pytest.mark.slow
+def test_an_agent_becomes_a_store_although_it_opened_its_data_after_it_had_heard_of_the_stores(fleet, agents):
+    d = fleet.agent("d", "# data", edition="2", data_dir=fleet.path / "d/data", seeds=fleet.host("a"))
+    until(lambda: d.attempt("stores")[0] == 0, LIMIT)
+    d.edit("# data", "map = config\nlog = events keep_bytes=256MiB")
+    d.process.send_signal(signal.SIGHUP)
+    until(lambda: [*d.path.glob("data/log-events-*")], LIMIT)
+    agents["a"].run("stores", "set", "a", "d")
+    works(d)
 
 
 @pytest.mark.slow

@@ -15,6 +15,16 @@ impl Node {
         self.shared().config.lock().behaviour_with(options)
     }
 
+    /// Makes a node with a `data_dir` keep what it opens there, so that it can become a store without a restart.
+    /// Otherwise that depends on whether it has heard of the stores yet. The option `stores` takes precedence.
+    #[doc(hidden)]
+    pub fn prefer_disk(&self) {
+        let config = self.shared().config.lock();
+        if config.stores.is_empty() && !config.data_dir.is_empty() {
+            self.shared().services.replicas.prefer_disk();
+        }
+    }
+
     /// Changes a live option at runtime. Returns `E_STATE` for an option that the reference does not mark as live.
     pub fn set(&self, key: &str, value: &str) -> Result<()> {
         self.shared().set_option(key, value)

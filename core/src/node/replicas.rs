@@ -84,6 +84,7 @@ pub(crate) struct Replicas {
     /// Advances when sessions have worked, when one is removed, and when the node's state changes.
     progress: EventCount,
     has_reaper: AtomicBool,
+    prefers_disk: AtomicBool,
     /// Held from the first opening until the stop.
     standby: Mutex<Option<Standby>>,
 }
@@ -147,6 +148,14 @@ impl Replicas {
             };
             self.collections.open(node, kind, name, Some(&options)).map(drop)
         })
+    }
+
+    pub fn prefer_disk(&self) {
+        self.prefers_disk.store(true, SeqCst);
+    }
+
+    fn prefers_disk(&self) -> bool {
+        self.prefers_disk.load(SeqCst)
     }
 
     pub fn on_state_change(&self) {

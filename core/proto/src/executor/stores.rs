@@ -51,10 +51,11 @@ pub struct Work {
 }
 
 /// Whether a member with a `data_dir` opens this in memory. A client does, unless it has files from its time as a
-/// replica, and no deletion has outdated those.
-pub fn stays_in_memory(host: &impl Host, id: CollectionId, stem: &str) -> bool {
+/// replica or prefers the disk, and no deletion may have outdated its files.
+pub fn stays_in_memory(host: &impl Host, id: CollectionId, stem: &str, prefers_disk: bool) -> bool {
     let is_outdated = |engine: &Engine| engine.catalog().is_some_and(|catalog| catalog.deleted_at(id) > 0);
-    let has_files = |engine: &Engine| engine.has_stored(store_names::key(stem)) && !is_outdated(engine);
+    let has_files =
+        |engine: &Engine| (prefers_disk || engine.has_stored(store_names::key(stem))) && !is_outdated(engine);
     host.peek(|engine| engine.is_client() && !has_files(engine)) == Some(true)
 }
 

@@ -115,7 +115,8 @@ impl Collections {
         let opening = opening(node, name, &config, options)?;
         warn_if_ignored(node, name, options);
         let id = collection_id(kind, name, window);
-        let is_client = stays_in_memory(&host, id, &journal_stem(kind.name(), &full_name(name, window)));
+        let stem = journal_stem(kind.name(), &full_name(name, window));
+        let is_client = stays_in_memory(&host, id, &stem, node.services.replicas.prefers_disk());
         let flusher = if is_client { None } else { self.flusher(node, &config.data_dir)? };
         let ownership =
             flusher.as_ref().map(|flusher| flusher.ownership().ok_or_else(|| node.state_error())).transpose()?;

@@ -94,7 +94,8 @@ impl Logs {
             return Ok(log);
         }
         let merged = stores::log_options(&host, name, options, config.for_log(options)?)?;
-        let is_client = stores::stays_in_memory(&host, log_id(name), &log_directory(name));
+        let is_client =
+            stores::stays_in_memory(&host, log_id(name), &log_directory(name), node.services.replicas.prefers_disk());
         let opening = opening(node, name, &config, Some(&merged))?;
         check_order(&host, opening.options)?;
         let ownership = node.services.data_dir.share()?;
