@@ -3,7 +3,7 @@
 use std::thread;
 use std::time::Duration;
 
-use crate::support::config;
+use crate::support::{calm, config};
 use bruit_core::error::Code;
 use bruit_core::runtime::{LogAccess, LogNews, LogReader, Wait};
 use bruit_core::{Config, Node};
@@ -13,9 +13,9 @@ const SOON: Wait = Wait::For(Duration::from_secs(30));
 fn node(name: &str, seed: Option<&Node>) -> Node {
     let address = seed.map(|seed| seed.address().unwrap().to_string());
     let mut config = config(name, &address.iter().map(|a| &**a).collect::<Vec<_>>());
-    for (key, value) in
-        [("quorum", "a,b,c"), ("quorum_lease", "500ms"), ("quorum_heartbeat", "20ms"), ("one_order", "true")]
-    {
+    // With shorter timers, a busy machine deposes each leader before it has granted the sequencer's lock.
+    calm(&mut config);
+    for (key, value) in [("quorum", "a,b,c"), ("quorum_lease", "3s"), ("one_order", "true")] {
         config.set(key, value).unwrap();
     }
     let node = Node::new(&config, None).unwrap();

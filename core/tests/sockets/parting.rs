@@ -106,5 +106,7 @@ fn a_stop_without_a_leave_fails_the_streams_that_are_still_written() {
     assert_eq!(read.read(&mut part, LONG), Ok(4));
     b.node.stop(LONG).unwrap();
     let error = read.read(&mut part, LONG).expect_err("half is not the whole");
-    assert!(error.code == Code::Unreachable && error.text.contains("was stopped"), "{error}");
+    // The reset races with the closing of the sockets, which also shows that the writer has gone.
+    let is_explained = error.text.contains("was stopped") || error.text.contains("is dead or has left");
+    assert!(error.code == Code::Unreachable && is_explained, "{error}");
 }
