@@ -4,7 +4,11 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import os
 import pathlib
+import shutil
+import subprocess
+import sys
 import tarfile
 
 import bruit
@@ -112,6 +116,31 @@ def test_a_file_is_refused_as_the_directory(tmp_path):
     (tmp_path / "shop").touch()
     with pytest.raises(bruit.IoError, match="pass a directory on a local disk that this user can write"):
         worker(tmp_path / "shop")
+
+
+def test_a_deleted_directory_is_named_as_the_cause(tmp_path, caplog):
+    nodes = [worker(tmp_path / "shop", store_timeout="5s") for _ in range(2)]
+    try:
+        log = nodes[1].log("orders")
+        until(lambda: log.is_complete, 60)
+        shutil.rmtree(tmp_path / "shop")
+        until(lambda: caplog.text.count("shop has been deleted, emptied or moved") == 2, 60)
+        with pytest.raises(bruit.TimeoutError, match=r"are members, but do not confirm it: voter; .* a deleted directory"):
+            log.append(b"lost")
+    finally:
+        for node in nodes:
+            node.stop()
+
+
+@pytest.mark.skipif(sys.platform != "linux" or os.geteuid() != 0, reason="it mounts a file system, which needs Linux and root")
+@pytest.mark.parametrize(("options", "remedy"), [("size=4k", "free space"), ("ro", "mount it writable")])
+def test_a_directory_that_cannot_be_written_is_refused_with_the_remedy(tmp_path, options, remedy):
+    start = f"{sys.executable} -c 'import bruit, sys; bruit.worker(sys.argv[1], edition=2)' $0"
+    command = ["unshare", "--mount", "sh", "-c", f"mount -t tmpfs -o mode=700,{options} none $0 || exit 77; {start}", tmp_path]
+    ended = subprocess.run(command, capture_output=True, text=True, timeout=60)
+    if ended.returncode == 77 or ended.stderr.startswith("unshare:"):
+        pytest.skip(f"cannot mount a file system: {ended.stderr}")
+    assert f"; {remedy}" in ended.stderr.splitlines()[-1]
 
 
 def test_reconfiguring_a_worker_keeps_its_key_and_tag(tmp_path):

@@ -81,6 +81,13 @@ impl Listed {
     }
 }
 
+impl AddressEntry {
+    /// Whether its file has been deleted, which no node does while the entry lives.
+    pub(super) fn is_gone(&self) -> bool {
+        matches!(self.path.try_exists(), Ok(false))
+    }
+}
+
 impl Drop for AddressEntry {
     fn drop(&mut self) {
         if !self.born.elsewhere() {

@@ -99,9 +99,14 @@ pub(super) fn text(path: &Path) -> Result<String> {
 pub(super) fn failed(verb: &str, path: &Path) -> impl FnOnce(io::Error) -> Error {
     move |e| {
         let mut error = Error::io(format!("cannot {verb} {}", path.display()), &e);
-        if e.kind() == ErrorKind::PermissionDenied {
-            error.text += "; run all workers and commands as one user, and `chown -R` the directory to that user";
-        }
+        error.text += match e.kind() {
+            ErrorKind::PermissionDenied => {
+                "; run all workers and commands as one user, and `chown -R` the directory to that user"
+            }
+            ErrorKind::StorageFull | ErrorKind::QuotaExceeded => "; free space on that disk",
+            ErrorKind::ReadOnlyFilesystem => "; mount it writable, also for a process that only reads",
+            _ => "",
+        };
         error
     }
 }

@@ -338,7 +338,8 @@ impl Acks {
         }
         let goal = self.strengthened(goal);
         if let Some(stores) = self.replicas.stores().filter(|_| !self.is_unsynced(goal)) {
-            let (cause, remedy) = stores.obstacle(|seat| stores.is_own(seat) || self.store_meets(stores, seat, goal));
+            let counts = |seat: &_| stores.is_own(seat) || self.store_meets(stores, seat, goal);
+            let (cause, remedy) = stores.obstacle(self.replicas.census(), counts);
             return format!("{cause}; {remedy}");
         }
         let mut causes = Vec::new();

@@ -141,6 +141,11 @@ impl Census {
 }
 
 impl Listed {
+    /// Nothing suggests that it has stopped.
+    pub fn is_undoubted(&self) -> bool {
+        self.state == MemberState::Alive && self.refused_at.is_none()
+    }
+
     /// Whether the member is live, and has closed a stored copy that is not idle. `peers`: the members that have it
     /// open.
     pub fn has_closed(&self, key: StoreKey, peers: &[ReplicaPeer]) -> bool {

@@ -8,6 +8,7 @@ use alloc::vec::Vec;
 
 use super::acks::list;
 use super::catalog::{Catalog, Seat};
+use super::census::{Census, Listed};
 use super::enrollment::{Mutant, Rules};
 use super::peers::ReplicaPeer;
 use bruit_base::id::NodeName;
@@ -62,7 +63,7 @@ impl Stores {
     }
 
     /// Why a call lacks its majority, and the remedy. `counts`: that store has answered.
-    pub fn obstacle(&self, counts: impl Fn(&Seat) -> bool) -> (String, &'static str) {
+    pub fn obstacle(&self, census: Option<&Census>, counts: impl Fn(&Seat) -> bool) -> (String, &'static str) {
         if !self.is_created {
             let remedy = "creating it needs a majority of the voters and of the stores; run `bruit doctor`";
             return ("the stores have not created it".into(), remedy);
@@ -72,7 +73,14 @@ impl Stores {
         if silent.is_empty() {
             return ("the stores do not answer in time".into(), "run `bruit doctor`");
         }
-        let cause = format!("{} of {} stores are missing: {}", silent.len(), all.len(), list(&Vec::from_iter(silent)));
-        (cause, "start them, or run `bruit doctor` if they are running")
+        let is_running = |name| census.and_then(|census| census.get(name)).is_some_and(Listed::is_undoubted);
+        let (state, remedy) = match silent.iter().all(|&name| is_running(name)) {
+            true => (
+                "are members, but do not confirm it",
+                "see their warnings for a full disk or a deleted directory, or run `bruit doctor`",
+            ),
+            false => ("are missing", "start them, or run `bruit doctor` if they are running"),
+        };
+        (format!("{} of {} stores {state}: {}", silent.len(), all.len(), list(&Vec::from_iter(silent))), remedy)
     }
 }

@@ -139,7 +139,7 @@ impl Election {
                     let is_up = |seat: &Seat| stores.is_own(seat) || is_live(seat);
                     let (cause, remedy) = match stores.is_created && stores.catalog.has_majority(is_up) {
                         true => ("no store has its lock".into(), "check that a majority of the voters answers"),
-                        false => stores.obstacle(is_up),
+                        false => stores.obstacle(cx.log.peers.acks.replicas.census(), is_up),
                     };
                     format!("{cause}; {remedy}")
                 }

@@ -154,16 +154,16 @@ impl<R: Replicated + ?Sized> Session<R> {
         let Some(stores) = acks.replicas.stores() else {
             return ("this node has not heard from any store".into(), "check its seeds, and start all stores");
         };
-        let is_doubted = |member: &Listed| member.state != MemberState::Alive || member.refused_at.is_some();
+        let census = acks.replicas.census();
         let is_live = |seat: &Seat| {
-            let listed = acks.replicas.census().and_then(|census| census.get(&seat.name));
-            !acks.replicas.missing().contains(&seat.name) && !listed.is_some_and(is_doubted)
+            let listed = census.and_then(|census| census.get(&seat.name));
+            !acks.replicas.missing().contains(&seat.name) && listed.is_none_or(Listed::is_undoubted)
         };
         if stores.is_created && stores.catalog.has_majority(is_live) && !self.replica.is_complete() {
             let remedy = "run `bruit stores` and `bruit doctor`; after restoring most stores, run `bruit stores reset`";
             return ("the stores have not synchronized it".into(), remedy);
         }
-        stores.obstacle(|seat| survey.has_answered(stores, seat).unwrap_or_else(|| is_live(seat)))
+        stores.obstacle(census, |seat| survey.has_answered(stores, seat).unwrap_or_else(|| is_live(seat)))
     }
 
     /// Takes the hand-over's verdict, and returns a report if the application must be told.

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::super::addresses::AddressEntry;
 use super::super::catalog::{Catalog, DIGEST_KEY};
 use super::super::recovery::{Recovery, Suspects};
 use super::super::{conversion, directory, log_error};
@@ -42,13 +43,18 @@ impl Inner {
             version = node.view_version();
             let was_suspended = clock::mono().since(std::mem::replace(&mut checked, clock::mono())) > SUSPENSION;
             let rejoined = if was_suspended { self.rejoin(node) } else { Ok(()) };
-            if let Err(Error { text, .. }) =
-                rejoined.and_then(|()| catalog.scan()).and_then(|_| self.review_command(node))
-                && text != reported
-                && !self.retired.is_set()
-                && node.state() == crate::types::NodeState::Running
-            {
-                log_error(node, format!("cannot follow the catalog in {}: {text}", self.settings.directory.display()));
+            let followed = rejoined.and_then(|()| catalog.scan()).and_then(|_| self.review_command(node));
+            let directory = self.settings.directory.display();
+            let text = match followed {
+                _ if self.held.lock().entry.as_ref().is_some_and(AddressEntry::is_gone) => format!(
+                    "{directory} has been deleted, emptied or moved, so these workers cannot store data, and new ones \
+                     cannot find them; stop all of them, and restore the directory if you need its data"
+                ),
+                Err(error) => format!("cannot follow the catalog in {directory}: {}", error.text),
+                Ok(()) => continue,
+            };
+            if text != reported && !self.retired.is_set() && node.state() == crate::types::NodeState::Running {
+                log_error(node, text.clone());
                 reported = text;
             }
         }

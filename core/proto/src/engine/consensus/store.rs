@@ -162,9 +162,8 @@ impl Engine {
         if let Err(error) = &result {
             self.counters.quorum_flush_failures += 1;
             let text = || {
-                format!(
-                    "this voter cannot store its Raft log, and acknowledges nothing: {error}; free space or repair the disk"
-                )
+                let remedy = "free space, repair the disk, or restore a deleted directory and restart";
+                format!("this voter cannot store its Raft log, and acknowledges nothing: {error}; {remedy}")
             };
             self.views.warn(now, Warning::VoterStore, text, out);
         }
