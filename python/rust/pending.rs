@@ -22,7 +22,7 @@ use crate::greenlet::Greenlet;
 use crate::loop_waker::LoopWaker;
 use crate::owner::Owner;
 use crate::readiness::Readiness;
-use crate::wait::{check_may_block, deadline, left};
+use crate::wait::{SLICE, check_may_block, deadline, left};
 
 /// How often `leave` or `stop` is checked if no thread can be started for it.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
@@ -142,7 +142,7 @@ impl Pending {
         let greenlet = Greenlet::current(py)?;
         loop {
             let left = left(until);
-            let block = |next: &Duration| self.readiness.block(left.min(*next));
+            let block = |next: &Duration| self.readiness.block(left.min(*next).min(SLICE));
             let next = if greenlet.is_some() {
                 py.detach(|| self.advance())
             } else {

@@ -36,18 +36,18 @@ impl Readiness {
         self.event_loop.raise();
     }
 
-    /// Waits for `set`, for at most `time`, and checks for signals. It may return early.
-    pub fn wait(&self, py: Python<'_>, time: Duration) -> PyResult<()> {
+    /// Waits for `set`, for at most `time`, and checks for signals. A thread returns early after `slice`.
+    pub fn wait(&self, py: Python<'_>, time: Duration, slice: Duration) -> PyResult<()> {
         if let Some(greenlet) = Greenlet::current(py)? {
             return self.park(&greenlet, time);
         }
-        py.detach(|| self.block(time));
+        py.detach(|| self.block(time.min(slice)));
         py.check_signals()
     }
 
     /// The wait of a thread, which must not hold the GIL.
     pub fn block(&self, time: Duration) {
-        let waited = self.changed.wait_timeout_while(self.waiters(), time.min(SLICE), |waiters| !waiters.is_set);
+        let waited = self.changed.wait_timeout_while(self.waiters(), time, |waiters| !waiters.is_set);
         waited.expect("no thread panics under this lock").0.is_set = false;
     }
 
@@ -87,7 +87,7 @@ impl Notifier {
 
     /// Waits for `notify`, for at most `timeout` seconds. It may return early.
     fn wait(&self, py: Python<'_>, timeout: Option<f64>) -> PyResult<()> {
-        self.0.wait(py, seconds(timeout)?.unwrap_or(Duration::MAX))
+        self.0.wait(py, seconds(timeout)?.unwrap_or(Duration::MAX), SLICE)
     }
 }
 

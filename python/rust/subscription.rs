@@ -3,6 +3,7 @@
 //! The core's readiness callback wakes the reader directly, so an event loop needs no helper thread.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
 
 use bruit_core::error::Result;
 use pyo3::IntoPyObjectExt;
@@ -12,7 +13,7 @@ use crate::errors::OrRaise;
 use crate::loop_waker::LoopWaker;
 use crate::owner::{Owned, Owner};
 use crate::readiness::Readiness;
-use crate::wait::{check_may_block, deadline, left};
+use crate::wait::{check_may_block, deadline, left, thread_slice};
 
 pub type ReadyFn = Box<dyn Fn() + Send + Sync>;
 
@@ -58,6 +59,8 @@ pub fn converted<'py>(py: Python<'py>, item: Option<impl IntoPyObject<'py>>) -> 
 pub struct Subscription {
     source: Owned<Box<dyn Source>>,
     readiness: Arc<Readiness>,
+    /// The threads and greenlets that are in `next`.
+    readers: AtomicUsize,
 }
 
 impl Subscription {
@@ -65,7 +68,25 @@ impl Subscription {
         let readiness = Arc::<Readiness>::default();
         let shared = readiness.clone();
         source.on_ready(Box::new(move || shared.set()));
-        Subscription { source: Owned::new(Box::new(source), owner), readiness }
+        Subscription { source: Owned::new(Box::new(source), owner), readiness, readers: AtomicUsize::new(0) }
+    }
+
+    fn wait_for_next<'py>(&self, py: Python<'py>, timeout: Option<f64>) -> Next<'py> {
+        let until = self.source.get().and_then(|_access| deadline(timeout))?;
+        loop {
+            let source = self.source.get()?;
+            // Check before reading, so that an item that arrived just before the end is not missed.
+            let has_ended = source.is_closed();
+            let next = source.pop(py)?;
+            let left = left(until);
+            if next.is_some() || has_ended || left.is_zero() {
+                return Ok(next);
+            }
+            if !source.is_closed() {
+                check_may_block()?;
+                self.readiness.wait(py, left, thread_slice(py)?)?;
+            }
+        }
     }
 }
 
@@ -103,21 +124,13 @@ impl Subscription {
 
     /// Returns the next item, or None after `timeout` seconds (None waits forever) or at the end.
     fn next<'py>(&self, py: Python<'py>, timeout: Option<f64>) -> Next<'py> {
-        let until = self.source.get().and_then(|_access| deadline(timeout))?;
-        loop {
-            let source = self.source.get()?;
-            // Check before reading, so that an item that arrived just before the end is not missed.
-            let has_ended = source.is_closed();
-            let next = source.pop(py)?;
-            let left = left(until);
-            if next.is_some() || has_ended || left.is_zero() {
-                return Ok(next);
-            }
-            if !source.is_closed() {
-                check_may_block()?;
-                self.readiness.wait(py, left)?;
-            }
+        self.readers.fetch_add(1, SeqCst);
+        let next = self.wait_for_next(py, timeout);
+        // One wake-up may stand for several items, so pass it on.
+        if self.readers.fetch_sub(1, SeqCst) > 1 && !self.source.owner.is_forked() {
+            self.readiness.set();
         }
+        next
     }
 
     /// Closes the subscription and wakes its reader.

@@ -1,5 +1,6 @@
 //! Timeouts, and how Ctrl-C interrupts a blocking call.
 
+use std::cell::Cell;
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::task::Waker;
 use std::time::{Duration, Instant};
@@ -10,11 +11,27 @@ use bruit_os::{clock, simulated};
 use pyo3::prelude::*;
 
 use crate::errors::{OrRaise, error};
+use crate::finalization::protect_thread;
 use crate::greenlet::Greenlet;
 use crate::owner::Owner;
 
 /// A blocking call checks for signals after each slice, so this bounds the latency of Ctrl-C.
 pub const SLICE: Duration = Duration::from_millis(100);
+
+/// The slice of this thread. Only the main thread runs signal handlers, so the others may sleep for longer.
+pub fn thread_slice(py: Python<'_>) -> PyResult<Duration> {
+    /// It applies to signals too if the thread forks, which makes it the main one.
+    const LONG_SLICE: Duration = Duration::from_secs(1);
+    thread_local!(static OWN: Cell<Option<Duration>> = const { Cell::new(None) });
+    if OWN.get().is_none() {
+        protect_thread();
+        let threading = py.import("threading")?;
+        let is_main =
+            threading.call_method0("main_thread")?.getattr("ident")?.eq(threading.call_method0("get_ident")?)?;
+        OWN.set(Some(if is_main { SLICE } else { LONG_SLICE }));
+    }
+    Ok(OWN.get().unwrap_or(SLICE))
+}
 
 /// Converts seconds to a duration; None means forever. Python has already checked the range.
 pub fn seconds(timeout: Option<f64>) -> PyResult<Option<Duration>> {

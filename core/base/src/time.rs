@@ -37,6 +37,12 @@ impl Instant {
         self.0.get().saturating_sub(earlier.0.get())
     }
 
+    /// Returns the next later multiple of `period`. Timers that use it expire together in all processes of a machine,
+    /// whose processors then wake up once.
+    pub fn next_multiple(self, period: Duration) -> Instant {
+        self.plus(nanos(period) - self.as_nanos() % nanos(period))
+    }
+
     /// Returns the instant `nanos` nanoseconds later.
     #[inline]
     pub const fn plus(self, nanos: u64) -> Instant {
@@ -121,6 +127,12 @@ pub struct Now {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_next_multiple_is_later_and_at_most_a_period_away() {
+        let next = |nanos| Instant::from_nanos(nanos).next_multiple(Duration::from_nanos(10)).as_nanos();
+        assert_eq!([0, 1, 9, 10].map(next), [10, 10, 10, 20]);
+    }
 
     #[test]
     fn the_earliest_time_is_found_among_those_that_are_set() {

@@ -376,7 +376,7 @@ impl Cache {
     }
 
     fn beat(&mut self, now: Instant) {
-        self.next_beat = now + BEAT;
+        self.next_beat = now.next_multiple(BEAT);
         self.exclude_silent(now);
         self.review_absences(now);
         self.owner.redirect_queued();

@@ -130,8 +130,11 @@ impl Latch {
         Ok(true)
     }
 
-    /// Like [`Latch::wait`], but also ends when the node's view is no longer this version.
-    fn wait_for_view(&self, node: &Arc<Shared>, version: u64, timeout: Duration) -> bool {
+    /// Waits until the next multiple of `period`, or until the node's view is no longer this version. Returns whether
+    /// the flag is set.
+    fn wait_for_view(&self, node: &Arc<Shared>, version: u64, period: Duration) -> bool {
+        let now = clock::mono();
+        let timeout = now.next_multiple(period).since(now);
         match InternalHandle::new(node).wait_for(Wait::For(timeout), |view| view.version != version || self.is_set()) {
             Ok(_) | Err(Error { code: Code::Timeout | Code::Refused, .. }) => self.is_set(),
             // The node is not running.

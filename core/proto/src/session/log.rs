@@ -300,7 +300,8 @@ impl LogSession {
     pub fn take_tidy_turn(&mut self, now: Instant) -> bool {
         let is_due = self.tidy_at <= now || self.session.replica.has_too_many();
         if is_due {
-            self.tidy_at = now + TIDY_EVERY;
+            // Replicas write checkpoints, which should not all come at once.
+            self.tidy_at = if self.log().is_client() { now.next_multiple(TIDY_EVERY) } else { now + TIDY_EVERY };
         }
         is_due
     }
