@@ -35,6 +35,9 @@ LOADED_AS := $(SONAME)
 ORIGIN    := $$ORIGIN
 endif
 
+# The tests start thousands of Python processes, which would each compile the libraries that they import.
+unexport PYTHONDONTWRITEBYTECODE
+
 VENV := .venv
 BIN  := $(VENV)/bin
 SAY  := @printf '== %s\n'
@@ -99,12 +102,15 @@ tools:
 
 ## The C library of the demo and the manual's examples. It shares one build of the core with the wheel and the Rust tests.
 
-DEV := $(or $(CARGO_TARGET_DIR),target)/debug
+# `make check` needs optimised protocols anyway. So everything then shares that build, and the nodes need far less CPU time.
+export TEST_PROFILE ?= $(if $(filter check,$(MAKECMDGOALS)),checked,dev)
+
+DEV := $(or $(CARGO_TARGET_DIR),target)/$(TEST_PROFILE:dev=debug)
 LIB := build/debug/$(LINKNAME)
 
 $(LIB): $(RUST_FILES) | tools
 	$(SAY) 'building libbruit (the first time, one to three minutes on two cores)'
-	@$(CARGO) build --package bruit-c --features bruit-core/dev
+	@$(CARGO) build --profile $(TEST_PROFILE) --package bruit-c --features bruit-core/dev
 	@mkdir -p $(@D)
 	@# macOS kills a program whose signed library was overwritten in place.
 	@rm -f $(@D)/$(SONAME)
@@ -134,7 +140,8 @@ $(VENV)/maturin: $(VENV)/made
 $(VENV)/wheel: $(VENV)/maturin $(RUST_FILES) $(PYTHON_FILES) $(WHEEL_LICENSES)
 	$(SAY) 'building the wheel (less than a minute more)'
 	@rm -rf build/wheels
-	@. $(BIN)/activate && maturin build --manifest-path python/Cargo.toml --features bruit-core/dev --interpreter $(BIN)/python --out build/wheels
+	@. $(BIN)/activate && maturin build --manifest-path python/Cargo.toml --profile $(TEST_PROFILE) --features bruit-core/dev \
+	  --interpreter $(BIN)/python --out build/wheels
 	@$(BIN)/pip install --quiet --disable-pip-version-check --force-reinstall --no-deps build/wheels/*.whl
 	@touch $@
 

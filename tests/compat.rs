@@ -359,7 +359,7 @@ fn programs_with_shorter_structs_run_with_a_later_library() {
     let later = c::out().join("later-library");
     fs::create_dir_all(later.join("ffi")).unwrap();
     let _ = std::os::unix::fs::symlink(root().join("core"), later.join("core"));
-    // Only the name differs from the library of `make test-install`, and no header is made. So both share the build of the core.
+    // Only the name differs from the library under test, and no header is made. So both share the build of the core.
     fs::write(later.join("build.rs"), "fn main() {}\n").unwrap();
     let manifest = fs::read_to_string(root().join("Cargo.toml")).unwrap();
     let line = |key: &str| manifest.lines().find(|line| line.starts_with(key)).expect("the workspace has members");
@@ -401,10 +401,13 @@ fn programs_with_shorter_structs_run_with_a_later_library() {
             cargo.env_remove(name);
         }
     }
-    let words = "build --quiet --offline --package later --features bruit-core/like-tests --target-dir";
+    let dir = env::current_exe().unwrap().ancestors().find(|dir| dir.parent() == Some(target)).unwrap().to_owned();
+    let profile = dir.file_name().unwrap().to_str().unwrap().replace("debug", "dev");
+    let words =
+        format!("build --quiet --offline --profile {profile} --package later --features bruit-core/dev --target-dir");
     let built = cargo.current_dir(&later).args(words.split(' ')).arg(target).output().unwrap();
     assert!(built.status.success(), "{}", String::from_utf8_lossy(&built.stderr));
-    let dir = target.join("debug").display().to_string();
+    let dir = dir.display();
     let flags = [&*format!("-L{dir}"), &*format!("-Wl,-rpath,{dir}"), "-llater", "-pthread"];
     run_suite(&c::compile_suite_in(root(), "with-later", Link::Not, &flags), TAKE_LONG);
 }

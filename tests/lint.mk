@@ -9,17 +9,21 @@ fmt: tools $(VENV)/tested-with
 
 lint-rust: tools
 	$(CARGO) fmt --all --check
-	$(CARGO) clippy --workspace --all-targets --quiet -- -D warnings
-	$(CARGO) check --quiet --package bruit-core --no-default-features
+	$(CARGO) clippy --profile $(TEST_PROFILE) --workspace --all-targets --quiet -- -D warnings
+	$(CARGO) check --profile $(TEST_PROFILE) --quiet --package bruit-core --no-default-features
 	@# In the workspace, other packages enable its optional features.
-	$(CARGO) check --quiet --package bruit --features bruit-core/like-tests
+	$(CARGO) check --profile $(TEST_PROFILE) --quiet --package bruit --features bruit-core/like-tests
 
 lint-workspaces: tools
 	$(CARGO) fmt $(LINEARIZABLE) --check
 	$(CARGO) clippy $(LINEARIZABLE) --target-dir target/faults --quiet -- -D warnings
 	$(CARGO) fmt --manifest-path bench/servers/Cargo.toml --check
-	@if command -v protoc >/dev/null; then \
-	  $(CARGO) clippy --manifest-path bench/servers/Cargo.toml --target-dir target/servers --quiet -- -D warnings; \
+	@# It would compile the clients of four servers, so bench/servers/linted records the sources that have passed.
+	@sum=$$(cat bench/servers/Cargo.toml $(sort $(shell find bench/servers/src -name '*.rs')) | cksum); \
+	if [ "$$sum" = "$$(cat bench/servers/linted)" ]; then echo 'bench/servers/src has not changed since it was linted'; \
+	elif command -v protoc >/dev/null; then \
+	  $(CARGO) clippy --manifest-path bench/servers/Cargo.toml --target-dir target/servers --quiet -- -D warnings && \
+	  echo "$$sum" >bench/servers/linted; \
 	else echo 'skipped: protoc is missing, so bench/servers/src is not linted'; fi
 
 lint-python: test-tools build-wheel

@@ -7,7 +7,7 @@ SEEDS ?= 400
 FIRST ?= 0
 
 .PHONY: lint test check stages check-figures quick quick-python mutants swarm faults linearizable fuzz sanitizers miri \
-        $(addprefix build-,library wheel rust check portable shipped cmake) \
+        $(addprefix build-,library wheel rust check portable cmake) \
         $(addprefix test-,tools upstream rust core simulated c rustdoc wheel python harness simulated-slow rust-slow python-slow valgrind \
           frozen compat compat-loaded compat-idle docs faults install size nginx cmake portable papers counts cross)
 
@@ -58,8 +58,10 @@ RUN_DEV    = $(RUN_RUST) build/tests/dev.json
 RUN_CHECK  = $(RUN_RUST) build/tests/checked.json
 PYTEST     = $(BIN)/python -m pytest -q -ra
 
+PLAIN_UNIT_TESTS = --config 'build.rustc-wrapper="$(CURDIR)/tests/plain_unit_tests.sh"'
+
 build-rust: tools
-	$(BUILD_RUST) >build/tests/dev.json
+	$(BUILD_RUST) --profile $(TEST_PROFILE) $(if $(filter checked,$(TEST_PROFILE)),$(PLAIN_UNIT_TESTS)) >build/tests/dev.json
 
 build-check: tools
 	$(BUILD_RUST) --profile checked --test '*' --bench counts --bench papers >build/tests/checked.json
@@ -83,7 +85,7 @@ test-c: build-rust
 	$(RUN_DEV) --programs c --threads 4 --skip $(FROZEN)
 
 test-rustdoc: tools
-	$(CARGO) test --doc
+	$(CARGO) test --profile $(TEST_PROFILE) --doc
 
 test-python: build-wheel test-tools
 	$(PYTEST) -n 4 --dist worksteal -m 'not slow' python/tests
@@ -145,12 +147,9 @@ test-faults: build-wheel test-tools linearizable $(LIB)
 	$(PYTEST) tests/faults
 	$(FAULTS) --seed 1 --steps reset,pause+kill-one,slow-reader,short-lives,start-cut-off,reset-voters,drop+restart-all,power-cut,kill-all
 
-# The library with the features that ship: no mutants, and no simulator.
-build-shipped: tools
-	@$(MAKE) --no-print-directory release PROFILE=dev FEATURES=--features=bruit-core/like-tests
-
-test-install: build-shipped
-	PROFILE=dev $(PYTHON) tests/install.py
+# These two use the library as it ships. PROFILE=plain builds it faster for the first.
+test-install: release
+	PROFILE=$(PROFILE) $(PYTHON) tests/install.py
 
 test-size: $(RELEASED)
 	$(PYTHON) tests/size.py $(dir $(RELEASED))
@@ -162,7 +161,7 @@ test-nginx: $(LIB)
 PORTABLE_TESTS ?= node:: network:: links:: messages:: streams:: transports:: http:: discovery::
 
 build-portable: tools
-	$(BUILD_RUST) --features bruit-core/portable --test runtime >build/tests/portable.json
+	$(BUILD_RUST) --profile $(TEST_PROFILE) --features bruit-core/portable --test runtime >build/tests/portable.json
 
 test-portable: build-portable
 	$(RUN_RUST) build/tests/portable.json --threads 4 --only $(or $(PORTABLE_TESTS),sockets::)

@@ -14,17 +14,17 @@ class Lane(enum.Enum):
     FROZEN = enum.auto()
     # Tests with real nodes, which watch the clock.
     NODES = enum.auto()
-    # Cargo locks target/debug.
+    # Cargo locks the directory of the tests' profile.
     CARGO = enum.auto()
     COMPUTE = enum.auto()
-    # Nothing waits for these.
+    # These get the CPU time that the others leave.
     BACKGROUND = enum.auto()
     # Runs when nothing else does.
     IDLE = enum.auto()
 
 
 # How many stages of a lane run at once, and their niceness relative to the other lanes. Chosen for two cores.
-WIDTH = {Lane.FROZEN: 1, Lane.NODES: 2, Lane.CARGO: 1, Lane.COMPUTE: 2, Lane.BACKGROUND: 1, Lane.IDLE: 1}
+WIDTH = {Lane.FROZEN: 1, Lane.NODES: 2, Lane.CARGO: 1, Lane.COMPUTE: 2, Lane.BACKGROUND: 2, Lane.IDLE: 1}
 NICENESS = {Lane.FROZEN: 0, Lane.NODES: 4, Lane.CARGO: 9, Lane.COMPUTE: 9, Lane.BACKGROUND: 19, Lane.IDLE: 0}
 
 # After so many seconds without output, a stage counts as hung and is killed. The other lanes may wait longer for a core.
@@ -51,7 +51,8 @@ STAGES = [
     Stage("build-library", "", Lane.CARGO),
     Stage("build-wheel", "", Lane.CARGO, ("test-tools",)),
     Stage("build-rust", "", Lane.CARGO, ("build-library",)),
-    Stage("build-check", "", Lane.COMPUTE),
+    Stage("build-check", "", Lane.CARGO, RUST),
+    Stage("release", "", Lane.BACKGROUND),
     Stage("test-python", "test", Lane.NODES, PYTHON),
     # It calls cargo, which would wait silently for the lock of build-rust.
     Stage("demo", "test", Lane.NODES, ("build-library", "build-wheel", *RUST)),
@@ -62,22 +63,21 @@ STAGES = [
     Stage("test-rustdoc", "test", Lane.CARGO, RUST),
     Stage("test-upstream", "", Lane.COMPUTE, PYTHON),
     Stage("linearizable", "", Lane.COMPUTE, ("build-wheel",)),
-    Stage("build-shipped", "", Lane.CARGO),
     Stage("build-portable", "", Lane.CARGO),
     Stage("test-compat-loaded", "check", Lane.FROZEN, PYTHON, needs_linux=True),
-    Stage("test-frozen", "check", Lane.FROZEN, (*CHECKED, "build-shipped")),
+    Stage("test-frozen", "check", Lane.FROZEN, CHECKED),
     Stage("test-faults", "check", Lane.FROZEN, (*PYTHON, "linearizable"), needs_linux=True),
     Stage("test-python-slow", "check", Lane.NODES, (*PYTHON, *RUST, "test-upstream")),
     Stage("test-docs", "check", Lane.NODES, (*PYTHON, "build-library"), needs_linux=True),
     Stage("test-valgrind", "check", Lane.NODES, CHECKED, needs_linux=True),
     Stage("test-rust-slow", "check", Lane.NODES, CHECKED),
     Stage("test-portable", "check", Lane.NODES, ("build-portable",), needs_linux=True),
-    Stage("test-install", "check", Lane.NODES, ("build-shipped",), needs_linux=True),
+    Stage("test-install", "check", Lane.NODES, ("release",), needs_linux=True),
     Stage("test-nginx", "check", Lane.NODES, ("build-library",), needs_linux=True),
     Stage("test-simulated-slow", "check", Lane.BACKGROUND, CHECKED),
     Stage("test-papers", "check", Lane.BACKGROUND, CHECKED),
     Stage("test-counts", "check", Lane.COMPUTE, CHECKED, needs_linux=True),
-    Stage("test-size", "check", Lane.COMPUTE, CHECKED, needs_linux=True),
+    Stage("test-size", "check", Lane.COMPUTE, ("release",), needs_linux=True),
     Stage("test-cross", "check", Lane.BACKGROUND, needs_linux=True),
     Stage("test-compat-idle", "check", Lane.IDLE, PYTHON, needs_linux=True),
     Stage("lint-rust", "lint", Lane.CARGO),
