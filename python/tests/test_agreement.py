@@ -337,6 +337,18 @@ def leads(election) -> bool:
     return election.state.is_me
 
 
+def test_a_watch_that_begins_during_a_withdrawal_ends(nodes):
+    with nodes[0].election("withdrawn") as election:
+        view = election._view
+
+        def watch(key):
+            election.withdraw()
+            return view.watch(key)
+
+        election._view = types.SimpleNamespace(watch=watch, close=view.close)
+        assert list(election.watch()) == []
+
+
 def test_one_candidate_leads_and_the_next_follows(nodes):
     a, b = (node.election("scheduler") for node in nodes[:2])
     with a:

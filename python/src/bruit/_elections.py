@@ -224,6 +224,16 @@ class ElectionBase(Claimant):
             view, self._view = self._view, self._native.reopen()
             view.close()
 
+    def _changes(self) -> KeyChanges[object]:
+        """Watch the leader's key, although another thread may be withdrawing."""
+        view = self._view
+        try:
+            return KeyChanges[object](self._node, view.watch(self._key), None)
+        except StateError:
+            if view is self._view:
+                raise
+            return self._changes()
+
     def _looked(self) -> Optional[Leadership]:
         """Return the state, or None if watches should end."""
         if not self._is_open:
@@ -268,7 +278,7 @@ class Election(ElectionBase):
         Iteration ends when the ``with`` block ends, the node stops, or `timeout` passes without a change.
         """
         patience = seconds(timeout, "timeout")
-        with KeyChanges[object](self._node, self._view.watch(self._key), None) as news:
+        with self._changes() as news:
             last, since = None, time.monotonic()
             while not news.ended and (state := self._looked()) is not None:
                 if state != last:

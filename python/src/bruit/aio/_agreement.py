@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any, Callable, Literal, Optional, TypeVar, Uni
 from bruit import _loop_waker, _native
 from bruit._agreement import Agreed, AgreedEntry, made, value_or, values_of
 from bruit._callbacks import check_is_no_generator
-from bruit._claims import Grant, KeyChanges, delayed
+from bruit._claims import Grant, delayed
 from bruit._collections import Key, Value
 from bruit._convert import Duration, Tags, seconds
 from bruit._elections import LOOK, ElectionBase, Following, Leadership, MayLead
@@ -356,7 +356,7 @@ class Election(ElectionBase):
     async def watch(self, *, timeout: Optional[Duration] = None) -> AsyncIterator[Leadership]:
         """See `bruit.Election.watch`."""
         patience, now = seconds(timeout, "timeout"), asyncio.get_running_loop().time
-        with KeyChanges[object](self._node, self._view.watch(self._key), None) as news:
+        with self._changes() as news:
             last, since = None, now()
             while not news.ended and (state := self._looked()) is not None:
                 if state != last:
