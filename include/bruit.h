@@ -3061,7 +3061,8 @@ int bruit_data_close(bruit_data *data);
 /**
  * Sets a key of a map or agreed collection, adds an element to a set, or appends an event to a log.
  *
- * With BRUIT_DATA_LOG, the event is in this node's store when the call returns. With BRUIT_DATA_AGREED, this
+ * With BRUIT_DATA_LOG, the event is in this node's store when the call returns. With declared stores, it is on a
+ * majority of them instead, unless this node has edition 1 and keeps a copy. With BRUIT_DATA_AGREED, this
  * function, bruit_data_write() and bruit_data_delete() block until the voters commit, at most for the option
  * "quorum_lease". In an event loop, use bruit_data_write_async().
  *

@@ -358,7 +358,7 @@ group "Messages" {
     compress_min: usize as Size = "0", in "0" to "1MiB", from "costs CPU, and leaks information through packet sizes";
     /// The algorithm for `compress_min`: `lz4`, `snappy`, or the name of your own. Packets are compressed only between members with the same name.
     compressor: String as Name = "lz4", from "the faster of the two";
-    /// The unacknowledged bytes queued per member in each of the two lanes. Further sends fail with E_BUSY. An empty queue accepts a message of any size.
+    /// The unacknowledged bytes queued per member for each kind of message; see docs/reference/limits.md. Further sends fail with E_BUSY. An empty queue accepts a message of any size.
     send_queue: usize as Size = "8MiB", in "64KiB" to "4GiB", from "heuristic: 2 × `max_message`", live;
     /// The bytes in flight per member and lane. Unless this, `link_queue` or `resources` is set, the window grows to at most 4MiB on long links. On slow links it shrinks to a second's worth, and at least 64KiB.
     lane_window: usize as Size = "256KiB" / "1MiB" / "256KiB", in "64KiB" to "16MiB", from "bandwidth-delay product: 1 GB/s at 250 us; wan: 20 MB/s at 50 ms";
@@ -431,7 +431,7 @@ group "Event logs" {
 }
 
 group "Consensus" {
-    /// The Raft voters for locks, elections and agreed keys: one, three or five names, such as `a,b,c`. Must match on all members, which need to reach a majority of the voters. See docs/guides/locks.md.
+    /// The Raft voters for locks, elections and agreed keys: one, three or five names, such as `a,b,c`. Must match on all members that set it. Every member needs to reach a majority of the voters. See docs/guides/locks.md.
     quorum: String as Names = "", from "Raft §5.2: three tolerate one failure, five two";
     /// How long a member keeps its locks after it last reached a majority of voters. Failover after a crash or partition takes this long, unless a voter on the same machine sees the process exit. Must match on all members.
     quorum_lease: Duration as Time = "10s" / "20s" / "5s", in "100ms" to "10m", from "Consul's minimum session TTL; typical for ZooKeeper";
