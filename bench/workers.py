@@ -3,15 +3,22 @@
 huey: three producers enqueue tasks one at a time, and a consumer with two threads runs them and stores their results. CPU time
 sums all processes, including the server, which fsyncs every write as bruit does. Two more runs bound what a cheaper result store
 could gain: their consumer stores only the result that ends a producer's round, or their workers never open a queue.
+django: three processes get and set one key at a time. To bound other designs, one backend only sends two thirds of its calls
+to the server, without a client library, and one keeps every value that it has read, as a near cache without invalidation would.
 move: the longest confirmed append at a client while the worker that runs the store exits, or is killed.
 disk: the directory's size after each worker has read a log of 20 MB.
+
+With BRUIT_UPDATE=1, a complete run rewrites the table in docs/design/performance.md.
 """
 
 from __future__ import annotations
 
 import argparse
 import contextlib
+import datetime
+import os
 import pathlib
+import re
 import shutil
 import signal
 import socket
@@ -23,6 +30,10 @@ import time
 from collections.abc import Iterator
 
 import bruit
+
+ROOT = pathlib.Path(__file__).resolve().parent.parent
+PAGE = ROOT / "docs/design/performance.md"
+TABLE = re.compile(r"(?<=<!-- workers -->\n).*?(?=<!-- end -->)", re.DOTALL)
 
 TASKS, PRODUCERS, IDLE_SECONDS = 1000, 3, 5
 
@@ -48,6 +59,46 @@ for line in sys.stdin:
     print(flush=True)
 """
 
+CACHE_USER = """
+import pickle, socket, sys, time, django.conf
+backend, place = sys.argv[1:]
+django.conf.settings.configure()
+import bruit.django, django_redis.cache
+
+class Near(bruit.django.Cache):
+    kept = {}
+    def get(self, key):
+        made = self.make_and_validate_key(key)
+        if made not in self.kept:
+            self.kept[made] = pickle.dumps(super().get(key))
+        return pickle.loads(self.kept[made])
+
+class Bare(bruit.django.Cache):
+    def call(self, key, *words):
+        if hash(key) % 3:
+            server.send(b"*%d\\r\\n" % len(words) + b"".join([b"$%d\\r\\n%s\\r\\n" % (len(word), word) for word in words]))
+            server.recv(1000)
+    def get(self, key):
+        self.call(key, b"GET", self.make_and_validate_key(key).encode())
+        return pickle.loads(pickled)
+    def set(self, key, value):
+        self.call(key, b"SET", self.make_and_validate_key(key).encode(), pickle.dumps(value))
+
+keys, value = [f"key-{number}" for number in range(1000)], "x" * 100
+if backend == "bare":
+    server, pickled, cache = socket.create_connection(("127.0.0.1", int(place))), pickle.dumps(value), Bare("unused", {})
+elif backend == "redis":
+    cache = django_redis.cache.RedisCache(f"redis://127.0.0.1:{place}", {})
+else:
+    cache = (Near if backend == "near" else bruit.django.Cache)(place, {"OPTIONS": {"edition": 2, "cache_standby": False}})
+for line in sys.stdin:
+    call = cache.get if line == "get\\n" else lambda key: cache.set(key, value)
+    count, began = 0, time.perf_counter()
+    while time.perf_counter() < began + 1:
+        count += len([call(key) for key in keys[count % 1000:][:20]])
+    print(count / (time.perf_counter() - began), flush=True)
+"""
+
 READER = """
 import sys, bruit
 with bruit.worker(sys.argv[1], edition=2) as node:
@@ -67,11 +118,22 @@ def running(*command: str) -> Iterator[Process]:
             process.kill()
 
 
-def ask(processes: list[Process], line: object = "") -> None:
+@contextlib.contextmanager
+def serving(server: str, *options: str) -> Iterator[tuple[Process, str]]:
+    """Also yields the port."""
+    with socket.create_server(("127.0.0.1", 0)) as probe:
+        port = str(probe.getsockname()[1])
+    with running(server, "--bind", "127.0.0.1", "--port", port, "--save", "", *options) as process:
+        assert process.stdout and any("Ready to accept" in line for line in process.stdout)
+        yield process, port
+
+
+def ask(processes: list[Process], line: object = "") -> list[str]:
     for process in processes:
         print(line, file=process.stdin, flush=True)
-    for process in processes:
-        assert process.stdout and process.stdout.readline(), f"a process has ended with {process.wait()}"
+    answers = [process.stdout.readline() for process in processes if process.stdout]
+    assert all(answers), "a process has ended"
+    return answers
 
 
 def cpu_seconds(processes: list[Process]) -> float:
@@ -83,11 +145,8 @@ def huey(server: str | None, kept: str = "results") -> tuple[float, float]:
     with tempfile.TemporaryDirectory() as place, contextlib.ExitStack() as stack:
         others = []
         if server:
-            with socket.create_server(("127.0.0.1", 0)) as probe:
-                port = str(probe.getsockname()[1])
-            durable = ("--appendonly", "yes", "--appendfsync", "always", "--dir", place)
-            others.append(stack.enter_context(running(server, "--bind", "127.0.0.1", "--port", port, *durable)))
-            assert others[0].stdout and any("Ready to accept" in line for line in others[0].stdout)
+            process, port = stack.enter_context(serving(server, "--appendonly", "yes", "--appendfsync", "always", "--dir", place))
+            others.append(process)
 
         def start(role: str) -> Process:
             return stack.enter_context(running(sys.executable, "-c", APPLICATION, role, port if server else place, kept))
@@ -103,6 +162,15 @@ def huey(server: str | None, kept: str = "results") -> tuple[float, float]:
         began = cpu_seconds(others + producers)
         time.sleep(IDLE_SECONDS)
         return busy, (cpu_seconds(others + producers) - began) / IDLE_SECONDS
+
+
+def django(server: str, backend: str) -> tuple[float, float]:
+    """Returns the gets and the sets per second."""
+    with tempfile.TemporaryDirectory() as directory, serving(server) as (_, port), contextlib.ExitStack() as stack:
+        place = port if backend in ("redis", "bare") else directory
+        users = [stack.enter_context(running(sys.executable, "-c", CACHE_USER, backend, place)) for _ in range(3)]
+        *_, gets, sets = (sum(map(float, ask(users, call))) for call in ("set", "set", "get", "set"))
+        return gets, sets
 
 
 def fill(directory: str, megabytes: int) -> None:
@@ -134,30 +202,54 @@ def disk(workers: int) -> int:
         return sum(path.stat().st_blocks * 512 for path in pathlib.Path(directory).rglob("*"))
 
 
+def compared(label: str, own: float, other: float, form: str, more_is_better: bool = False) -> str:
+    advantage = own / other if more_is_better else other / own
+    verdict = f"{advantage:.2f}" if advantage >= 1 else f"**{advantage:.2f}, loses**"
+    return f"| {label} | {own:{form}} | {other:{form}} | {verdict} |"
+
+
+def rows(only: str | None, rounds: int, megabytes: int) -> Iterator[str]:
+    server = shutil.which("redis-server") or shutil.which("valkey-server") or sys.exit("install redis-server or valkey-server")
+    yield "| Measurement | bruit | Redis | Advantage |\n|---|---:|---:|---:|"
+    if only in (None, "huey"):
+        runs = [(*huey(None), *huey(server), huey(None, "tasks")[0], huey(None, "nothing")[1]) for _ in range(rounds)]
+        busy, idle, their_busy, their_idle, least_busy, least_idle = map(statistics.median, zip(*runs))
+        yield compared(f"CPU for {TASKS:,} huey tasks, s", busy, their_busy, ".2f")
+        yield compared("Bound: only bruit stores no results", least_busy, their_busy, ".2f")
+        yield compared("Idle CPU, share of a core", idle, their_idle, ".2%")
+        yield compared("Bound: bruit's workers without huey", least_idle, their_idle, ".2%")
+    if only in (None, "django"):
+        rates = [[rate for kind in ("bruit", "redis", "bare", "near") for rate in django(server, kind)] for _ in range(rounds)]
+        gets, sets, their_gets, their_sets, bare_gets, bare_sets, near_gets, _ = map(statistics.median, zip(*rates))
+        yield compared("Django cache, gets per second", gets, their_gets, ",.0f", True)
+        yield compared("Bound: only the round trips", bare_gets, their_gets, ",.0f", True)
+        yield compared("Bound: a near cache without invalidation", near_gets, their_gets, ",.0f", True)
+        yield compared("Django cache, sets per second", sets, their_sets, ",.0f", True)
+        yield compared("Bound: only the round trips", bare_sets, their_sets, ",.0f", True)
+    if only in (None, "move"):
+        with tempfile.TemporaryDirectory() as directory:
+            fill(directory, megabytes)
+            for ending in ("an exit", "a kill"):
+                pause = max(move(directory, ending == "a kill") for _ in range(rounds))
+                yield f"| Longest append while a store of {megabytes:,} MB moves after {ending}, s | {pause:.2f} | | |"
+    if only in (None, "disk"):
+        yield f"| Disk use with 16 workers ÷ with one | {disk(16) / disk(1):.2f} | | |"
+
+
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--only", choices=("huey", "move", "disk"))
+    parser.add_argument("--only", choices=("huey", "django", "move", "disk"))
     parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--megabytes", type=int, default=1000, help="the log's size when the store moves")
     arguments = parser.parse_args()
-    if arguments.only in (None, "huey"):
-        server = (
-            shutil.which("redis-server") or shutil.which("valkey-server") or sys.exit("install redis-server or valkey-server")
-        )
-        rounds = [(*huey(None), *huey(server), huey(None, "tasks")[0], huey(None, "nothing")[1]) for _ in range(arguments.rounds)]
-        busy, idle, their_busy, their_idle, least_busy, least_idle = map(statistics.median, zip(*rounds))
-        print(f"CPU for {TASKS} huey tasks: {busy:.2f} s, with the server {their_busy:.2f} s; ratio {busy / their_busy:.2f}")
-        print(f"  without storing results: {least_busy:.2f} s; ratio {least_busy / their_busy:.2f}")
-        print(f"idle CPU: {idle:.2%} of a core, with the server {their_idle:.2%}; ratio {idle / their_idle:.1f}")
-        print(f"  the workers without huey: {least_idle:.2%}; ratio {least_idle / their_idle:.1f}")
-    if arguments.only in (None, "move"):
-        with tempfile.TemporaryDirectory() as directory:
-            fill(directory, arguments.megabytes)
-            for ending in ("an exit", "a kill"):
-                pauses = ", ".join(f"{move(directory, ending == 'a kill'):.2f} s" for _ in range(arguments.rounds))
-                print(f"the store moves with {arguments.megabytes} MB after {ending}: {pauses}")
-    if arguments.only in (None, "disk"):
-        print(f"disk with 16 workers and with one: ratio {disk(16) / disk(1):.2f}")
+    commit = subprocess.check_output(["git", "rev-parse", "--short=8", "HEAD"], text=True, cwd=ROOT).strip()
+    today = datetime.datetime.now(datetime.timezone.utc).date()
+    table = f"Measured in {arguments.rounds} rounds on {os.cpu_count()} cores, on {today} at commit {commit}.\n\n"
+    for row in rows(arguments.only, arguments.rounds, arguments.megabytes):
+        print(row, flush=True)
+        table += f"{row}\n"
+    if os.environ.get("BRUIT_UPDATE") == "1" and not arguments.only:
+        PAGE.write_text(TABLE.sub(lambda _: table, PAGE.read_text(encoding="utf-8")), encoding="utf-8")
 
 
 if __name__ == "__main__":
