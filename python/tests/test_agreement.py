@@ -6,6 +6,7 @@ import builtins
 import pickle
 import signal
 import threading
+import types
 from collections.abc import Iterator, Mapping
 
 import bruit

@@ -125,7 +125,7 @@ def test_a_deleted_directory_is_named_as_the_cause(tmp_path, caplog):
         until(lambda: log.is_complete, 60)
         shutil.rmtree(tmp_path / "shop")
         until(lambda: caplog.text.count("shop has been deleted, emptied or moved") == 2, 60)
-        with pytest.raises(bruit.TimeoutError, match=r"are members, but do not confirm it: voter; .* a deleted directory"):
+        with pytest.raises(bruit.TimeoutError, match=r"voter; they seem to run, .* a deleted directory"):
             log.append(b"lost")
     finally:
         for node in nodes:

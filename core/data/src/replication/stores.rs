@@ -74,13 +74,10 @@ impl Stores {
             return ("the stores do not answer in time".into(), "run `bruit doctor`");
         }
         let is_running = |name| census.and_then(|census| census.get(name)).is_some_and(Listed::is_undoubted);
-        let (state, remedy) = match silent.iter().all(|&name| is_running(name)) {
-            true => (
-                "are members, but do not confirm it",
-                "see their warnings for a full disk or a deleted directory, or run `bruit doctor`",
-            ),
-            false => ("are missing", "start them, or run `bruit doctor` if they are running"),
+        let remedy = match silent.iter().all(|&name| is_running(name)) {
+            true => "they seem to run, so check the network, and their warnings for a full disk or a deleted directory",
+            false => "start them, or run `bruit doctor` if they are running",
         };
-        (format!("{} of {} stores {state}: {}", silent.len(), all.len(), list(&Vec::from_iter(silent))), remedy)
+        (format!("{} of {} stores are missing: {}", silent.len(), all.len(), list(&Vec::from_iter(silent))), remedy)
     }
 }
