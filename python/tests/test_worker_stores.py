@@ -10,6 +10,7 @@ import shutil
 import subprocess
 import sys
 import tarfile
+import threading
 
 import bruit
 import bruit.aio
@@ -116,6 +117,20 @@ def test_a_file_is_refused_as_the_directory(tmp_path):
     (tmp_path / "shop").touch()
     with pytest.raises(bruit.IoError, match="pass a directory on a local disk that this user can write"):
         worker(tmp_path / "shop")
+
+
+@pytest.mark.unix("flock")
+@pytest.mark.parametrize(("edition", "holder"), [(1, "slots/0"), (2, "voter")])
+def test_a_start_outwaits_a_predecessor_that_has_released_only_its_outer_lock(tmp_path, edition, holder):
+    import fcntl
+
+    with worker(tmp_path, edition=edition) as node:
+        node.log("orders").append(b"kept")
+    with (tmp_path / holder / "data/lock").open() as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        threading.Timer(0.3, lock.close).start()
+        with worker(tmp_path, edition=edition) as node:
+            assert events(node) == [b"kept"]
 
 
 def test_a_deleted_directory_is_named_as_the_cause(tmp_path, caplog):

@@ -4,11 +4,13 @@ use std::fs;
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use zeroize::Zeroizing;
 
+use super::Latch;
 use crate::files::identity::replace_private;
 use crate::node::Shared;
 use bruit_os::durable;
@@ -64,6 +66,18 @@ pub(super) fn create(directory: &Path) -> Result<()> {
 /// Returns `None` while another holder has it. The system releases the lock however the process exits.
 pub(super) fn try_lock(path: &Path) -> Result<Option<FileLock>> {
     private::open_or_create(path).and_then(FileLock::try_file).map_err(failed("lock", path))
+}
+
+/// Locks a slot or the voter. Its former holder may still have the lock of its `data_dir`, because a process that ends
+/// releases one after the other.
+pub(super) fn try_take_over(directory: &Path) -> Result<Option<FileLock>> {
+    /// After this time, the node's start reports the conflict. Not derived.
+    const RELEASE: Duration = Duration::from_secs(3);
+    let (lock, inner) = (try_lock(&directory.join("lock"))?, directory.join("data").join("lock"));
+    if lock.is_some() && inner.exists() {
+        Latch::default().poll(RELEASE, || Ok(!matches!(try_lock(&inner), Ok(None))))?;
+    }
+    Ok(lock)
 }
 
 /// Replaces a file atomically and durably.

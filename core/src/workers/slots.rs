@@ -76,7 +76,7 @@ impl Slots {
     pub fn try_take(&self, number: u32) -> Result<Option<Slot>> {
         let (existing, path) = (self.departures()?, self.path(number));
         directory::create(&self.0).and_then(|()| directory::create(&path))?;
-        let Some(lock) = try_lock(&path.join("lock"))? else { return Ok(None) };
+        let Some(lock) = directory::try_take_over(&path)? else { return Ok(None) };
         let were_in_use = existing.iter().filter(|&(&other, &at)| at == IN_USE && other != number);
         let were_in_use = were_in_use.map(|(&other, _)| other).collect();
         let slot = Slot { number, slots: self.clone(), were_in_use, _lock: lock };

@@ -140,7 +140,7 @@ impl VoterHost {
     }
 
     fn try_start(&self, worker: &Arc<Shared>) -> Result<()> {
-        let Some(lock) = directory::try_lock(&self.directory.join("lock"))? else { return Ok(()) };
+        let Some(lock) = directory::try_take_over(&self.directory)? else { return Ok(()) };
         match self.directory.join("clean") {
             clean if clean.exists() => directory::remove(&clean)?,
             _ => directory::touch(&self.directory.join("due"))?,
