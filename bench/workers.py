@@ -3,7 +3,7 @@
 huey: three producers enqueue tasks one at a time, and a consumer with two threads runs them and stores their results. CPU time
 sums all processes, including the server, which fsyncs every write as bruit does. Two more runs bound what a cheaper result store
 could gain: their consumer stores only the result that ends a producer's round, or their workers never open a queue.
-django: three processes get and set one key at a time. To bound other designs, one backend only sends two thirds of its calls
+django, only with --only: three processes get and set one key at a time. To bound other designs, one backend only sends two thirds of its calls
 to the server, without a client library, and one keeps every value that it has read, as a near cache without invalidation would.
 move: the longest confirmed append at a client while the worker that runs the store exits, or is killed.
 disk: the directory's size after each worker has read a log of 20 MB.
@@ -218,7 +218,7 @@ def rows(only: str | None, rounds: int, megabytes: int) -> Iterator[str]:
         yield compared("Bound: only bruit stores no results", least_busy, their_busy, ".2f")
         yield compared("Idle CPU, share of a core", idle, their_idle, ".2%")
         yield compared("Bound: bruit's workers without huey", least_idle, their_idle, ".2%")
-    if only in (None, "django"):
+    if only == "django":
         rates = [[rate for kind in ("bruit", "redis", "bare", "near") for rate in django(server, kind)] for _ in range(rounds)]
         gets, sets, their_gets, their_sets, bare_gets, bare_sets, near_gets, _ = map(statistics.median, zip(*rates))
         yield compared("Django cache, gets per second", gets, their_gets, ",.0f", True)

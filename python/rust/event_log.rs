@@ -8,13 +8,14 @@ use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::{AcqRel, Acquire};
 
 use bruit_core::Config;
-use bruit_core::error::Code;
+use bruit_core::error::{Code, Error, Result};
 use bruit_core::log::store::Store;
 use bruit_core::message::Body;
 use bruit_core::replication::version_vector::{Dot, Writer};
 use bruit_core::runtime::{
     self, ActivityFilter, ConsumerId, ConsumerOptions, JobId, JobVerdict, LogAccess, Place, Selection, StoredFn, Wait,
 };
+use bruit_os::simulated;
 use pyo3::prelude::*;
 use pyo3::types::{PyBytes, PyString};
 
@@ -30,7 +31,7 @@ use crate::node::Node;
 use crate::owner::{Access, Owned};
 use crate::pending::Pending;
 use crate::subscription::Subscription;
-use crate::wait::{acknowledgement, seconds, wait};
+use crate::wait::{Receiver, acknowledgement, canceled, channel, receive, seconds, wait};
 
 /// An open log, shared by all Python objects that refer to it.
 #[pyclass(frozen, module = "bruit._native")]
@@ -50,6 +51,28 @@ impl EventLog {
             return Err(error(Code::State, &format!("{:?} is closed; nothing changed", log.name())));
         }
         Ok(log)
+    }
+
+    /// Runs a blocking call. If that waits for the stores, it gets a thread, so that Ctrl-C and other greenlets need not
+    /// wait too.
+    fn ask<T: Send + 'static>(
+        &self,
+        py: Python<'_>,
+        call: impl FnOnce(&runtime::EventLog) -> Result<T> + Send + 'static,
+    ) -> PyResult<T> {
+        let access = self.log()?;
+        let log: &runtime::EventLog = &access;
+        if !py.detach(|| is_real_client(log)) {
+            return py.detach(|| call(log)).or_raise();
+        }
+        let ((sender, receiver), log) = (channel(py)?, log.clone());
+        let thread = std::thread::Builder::new().name("bruit-wait".into()).spawn(move || sender.send(call(&log)));
+        thread.map_err(|e| Error::io("cannot start a thread", &e)).or_raise()?;
+        self.answer(py, receiver)
+    }
+
+    fn answer<T: Send>(&self, py: Python<'_>, mut receiver: Receiver<'_, Result<T>>) -> PyResult<T> {
+        receive(py, &self.log.owner, &mut receiver, None, || ())?.unwrap_or_else(|_| Err(canceled())).or_raise()
     }
 
     fn writable(&self) -> PyResult<Access<'_, runtime::EventLog>> {
@@ -163,8 +186,7 @@ impl EventLog {
     }
 
     fn try_len(&self, py: Python<'_>) -> PyResult<u64> {
-        let log = self.log()?;
-        py.detach(|| log.try_len()).or_raise()
+        self.ask(py, runtime::EventLog::try_len)
     }
 
     fn close(&self, py: Python<'_>) -> PyResult<()> {
@@ -188,11 +210,23 @@ impl EventLog {
     fn append(&self, py: Python<'_>, events: Events<'_>, key: Option<&[u8]>) -> PyResult<(u64, bool)> {
         let (log, events) = (self.log()?, read(&events)?);
         let events: Vec<(&str, &[u8])> = events.iter().map(|(topic, data)| (&**topic, data.as_bytes())).collect();
-        py.detach(|| match key {
-            Some(key) => log.append_once(key, &events),
-            None => log.append_all(&events).map(|last| (last, false)),
-        })
-        .or_raise()
+        // The core's own wait for the stores would ignore Ctrl-C.
+        let stored = py.detach(|| match key {
+            _ if is_real_client(&log) || log.appends_await_stores() && !simulated::is_active() => None,
+            Some(key) => Some(log.append_once(key, &events)),
+            None => Some(log.append_all(&events).map(|last| (last, false))),
+        });
+        if let Some(stored) = stored {
+            return stored.or_raise();
+        }
+        let (sender, receiver) = channel(py)?;
+        py.detach(|| log.append_start(key, &events, Box::new(|stored| sender.send(stored))));
+        let (last, is_known) = self.answer(py, receiver)?;
+        if py.detach(|| log.appends_await_stores()) {
+            let log = log.clone();
+            Pending::begin(py, &self.log.owner, async move { log.stores_task(last).await }).wait_result(py)?;
+        }
+        Ok((last, is_known))
     }
 
     /// The event loop version of `append`: `waker` gets `token` with the encoded result or an exception.
@@ -317,19 +351,17 @@ impl EventLog {
     }
 
     fn get<'py>(&self, py: Python<'py>, id: (u64, u64)) -> PyResult<Option<RawEvent<'py>>> {
-        let (log, id) = (self.log()?, dot(id)?);
-        Ok(py.detach(|| log.get(id)).or_raise()?.map(|event| raw_event(py, &event, 0, 0)))
+        let id = dot(id)?;
+        Ok(self.ask(py, move |log| log.get(id))?.map(|event| raw_event(py, &event, 0, 0)))
     }
 
     fn stats(&self, py: Python<'_>) -> PyResult<RawStats> {
-        let log = self.log()?;
-        let (stats, time) = (py.detach(|| log.stats()).or_raise()?, |ms| ms as f64 / 1e3);
+        let (stats, time) = (self.ask(py, runtime::EventLog::stats)?, |ms| ms as f64 / 1e3);
         Ok((stats.events, stats.writers, stats.bytes, stats.oldest.map(time), stats.newest.map(time)))
     }
 
     fn readers(&self, py: Python<'_>) -> PyResult<Vec<RawReader>> {
-        let log = self.log()?;
-        let all = py.detach(|| log.readers()).or_raise()?.into_iter();
+        let all = self.ask(py, runtime::EventLog::readers)?.into_iter();
         Ok(all.map(|one| (one.name, one.lag, one.position, one.topic, one.unacked, one.members)).collect())
     }
 
@@ -340,8 +372,7 @@ impl EventLog {
     }
 
     fn purge(&self, py: Python<'_>) -> PyResult<()> {
-        let log = self.log()?;
-        py.detach(|| log.purge()).or_raise()
+        self.ask(py, runtime::EventLog::purge)
     }
 
     /// The event loop version of `purge`.
@@ -394,6 +425,11 @@ fn dot((writer, seq): (u64, u64)) -> PyResult<Dot> {
 }
 
 /// Passes on the last event's number in eight bytes, and in a ninth whether the key was known.
+/// In a simulation, only the core's own waits let time pass.
+fn is_real_client(log: &runtime::EventLog) -> bool {
+    log.is_client() && !simulated::is_active()
+}
+
 fn on_stored(waker: &LoopWaker, token: u64) -> StoredFn {
     let wakeups = waker.wakeups().clone();
     let encode = |(last, is_known): (u64, bool)| Body::new("", &[&last.to_le_bytes()[..], &[is_known.into()]].concat());

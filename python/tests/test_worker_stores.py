@@ -7,6 +7,7 @@ import contextlib
 import os
 import pathlib
 import shutil
+import signal
 import subprocess
 import sys
 import tarfile
@@ -81,6 +82,20 @@ def test_the_length_of_a_log_follows_the_store_without_blocking_an_event_loop(tm
     asyncio.run(main())
 
 
+@pytest.mark.unix("signals")
+def test_a_signal_interrupts_the_calls_that_wait_for_the_store(tmp_path, script):
+    (host := script(HOST, str(tmp_path))).expect("up", 90)
+    with worker(tmp_path, store_timeout="1h") as node:
+        log = node.log("orders").settled(60)
+        host.pause()
+        for call in log.__len__, log.stats, log.readers, lambda: log.append(b"second"):
+            with pytest.raises(KeyboardInterrupt):
+                threading.Timer(0.1, os.kill, (os.getpid(), signal.SIGINT)).start(), call()
+        host.resume()
+        log.append(b"third")
+        assert events(node) == [b"first", b"second", b"third"]
+
+
 @pytest.mark.parametrize("ending", ["kill", "leave"])
 def test_no_confirmed_write_is_lost_when_the_store_moves(tmp_path, script, ending):
     (host := script(HOST, str(tmp_path))).expect("up", 90)
@@ -133,18 +148,24 @@ def test_a_start_outwaits_a_predecessor_that_has_released_only_its_outer_lock(tm
             assert events(node) == [b"kept"]
 
 
-def test_a_deleted_directory_is_named_as_the_cause(tmp_path, caplog):
+def test_workers_report_a_deleted_directory_and_keep_out_of_its_successor(tmp_path, caplog):
     nodes = [worker(tmp_path / "shop", store_timeout="5s") for _ in range(2)]
     try:
         log = nodes[1].log("orders")
         until(lambda: log.is_complete, 60)
         shutil.rmtree(tmp_path / "shop")
         until(lambda: caplog.text.count("shop has been deleted, emptied or moved") == 2, 60)
-        with pytest.raises(bruit.TimeoutError, match=r"voter; they seem to run, .* a deleted directory"):
+        with worker(tmp_path / "shop") as new:
+            new.log("orders").append(b"new")
+        with pytest.raises(bruit.TimeoutError, match="warnings"):
             log.append(b"lost")
     finally:
         for node in nodes:
+            with contextlib.suppress(bruit.TimeoutError):
+                node.leave(1)
             node.stop()
+    with worker(tmp_path / "shop") as new:
+        assert events(new) == [b"new"]
 
 
 @pytest.mark.skipif(sys.platform != "linux" or os.geteuid() != 0, reason="it mounts a file system, which needs Linux and root")

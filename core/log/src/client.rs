@@ -79,6 +79,8 @@ pub struct Client {
     /// The size of the log as a store has last reported it, plus the events that were confirmed since.
     pub(crate) events: u64,
     recount: Option<CallId>,
+    /// The application has read `events` without waiting, so it is kept current.
+    is_counted: bool,
     pub(crate) cursors: SortedMap<u64, Cursor>,
 }
 
@@ -120,6 +122,7 @@ impl Log {
             room: None,
             events: 0,
             recount: None,
+            is_counted: false,
             cursors: SortedMap::new(),
         }));
         self.drop_copy();
@@ -214,9 +217,15 @@ impl Log {
     /// Makes a client ask a store for [`Log::events`], unless it is asking already. Run the log's worker next.
     pub fn recount(&mut self, now: Now, out: &mut Outcome) {
         if let Some(client) = &mut self.client {
+            client.is_counted = true;
             client.recount.get_or_insert_with(|| client.calls.begin(now.mono, Request::Stats));
             self.step_client(now, out);
         }
+    }
+
+    /// Whether [`Log::recount`] is to be repeated.
+    pub fn is_counted(&self) -> bool {
+        self.client.as_ref().is_some_and(|client| client.is_counted)
     }
 
     /// The reply, and the bytes that follow it.

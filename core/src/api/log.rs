@@ -308,6 +308,12 @@ impl EventLog {
         Ok((last, is_duplicate))
     }
 
+    /// Whether its calls wait for the stores.
+    #[doc(hidden)]
+    pub fn is_client(&self) -> bool {
+        self.0.is_client()
+    }
+
     /// Whether [`EventLog::stores_task`] must follow an append. A client's own appends include it.
     #[doc(hidden)]
     pub fn appends_await_stores(&self) -> bool {
@@ -517,7 +523,7 @@ impl EventLog {
     }
 
     /// Returns the approximate number of retained events, without blocking. A client returns the last count that it
-    /// knows, and asks a store in the background.
+    /// knows. From the first call on, it asks a store twice a second in the background.
     pub fn len(&self) -> u64 {
         match self.0.check() {
             Ok(()) => logs::count(&Member(&self.0.node), &*self.0.log),

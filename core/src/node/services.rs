@@ -166,6 +166,11 @@ pub(crate) trait Companion: Send + Sync {
 
     fn end_command(&self, _: &Arc<Shared>) {}
 
+    /// Whether its directory has been deleted. Another one at that path is not its own.
+    fn has_lost_directory(&self) -> bool {
+        false
+    }
+
     /// The node has begun to stop. Never blocks.
     fn close(&self);
 

@@ -74,6 +74,8 @@ struct Held {
     catalog: Option<Arc<Catalog>>,
     /// Another worker has opened all that this one has.
     has_heir: bool,
+    /// `entry` was found deleted.
+    is_lost: bool,
 }
 
 /// A command is a cache standby. Only one that starts alone holds the entries, so that those of later commands and of
@@ -142,7 +144,7 @@ impl Companion for Worker {
     }
 
     fn after_opening(&self, opening: &Opening<'_>, is_open: bool) {
-        self.0.catalog().inspect(|catalog| catalog.record(opening, is_open));
+        self.0.catalog().filter(|_| !self.has_lost_directory()).inspect(|catalog| catalog.record(opening, is_open));
     }
 
     fn end_command(&self, node: &Arc<Shared>) {
@@ -150,6 +152,10 @@ impl Companion for Worker {
             // It fails only if the node has ended.
             let _ = InternalHandle::new(node).set_meta(&[(COMMAND_KEY, None)]);
         }
+    }
+
+    fn has_lost_directory(&self) -> bool {
+        self.0.has_lost_directory()
     }
 
     fn close(&self) {
@@ -176,6 +182,12 @@ impl Inner {
 
     fn voter(&self) -> Option<Arc<VoterHost>> {
         self.held.lock().voter.clone()
+    }
+
+    fn has_lost_directory(&self) -> bool {
+        let held = &mut *self.held.lock();
+        held.is_lost |= held.entry.as_ref().is_some_and(AddressEntry::is_gone);
+        held.is_lost
     }
 
     /// The value of `cache_standby`.

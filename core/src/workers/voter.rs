@@ -105,12 +105,12 @@ impl VoterHost {
         Some(self.running.lock().as_ref()?.node.shared().first_address()?.to_string())
     }
 
-    /// Blocks until the voter has run here for a lease, if that has been due for as long.
-    pub fn outlast_lease(&self, worker: &Shared) {
+    /// Blocks until the voter has run here for a lease, if that has been due for as long, and while others need it.
+    pub fn outlast_lease(&self, worker: &Shared, is_needed: impl Fn() -> bool) {
         let Some(since) = self.running.lock().as_ref().map(|running| running.since) else { return };
         let Ok(due) = self.directory.join("due").metadata().and_then(|due| due.modified()) else { return };
         if SystemTime::now().duration_since(due).unwrap_or_else(|ahead| ahead.duration()) > tenure(worker) {
-            self.closed.wait(clock::until(since + tenure(worker)));
+            let _ = self.closed.poll(clock::until(since + tenure(worker)), || Ok(!is_needed()));
         }
     }
 
@@ -125,6 +125,7 @@ impl VoterHost {
             let is_ending = self.options.is_reluctant || worker.state() > NodeState::Running;
             if self.closed.wait_for_view(worker, view.map_or(0, |view| view.version), pause)
                 || is_ending && !is_seen && self.closed.wait(DEFERENCE)
+                || has_lost_directory(worker)
             {
                 return;
             }
@@ -185,9 +186,12 @@ impl VoterHost {
         let running = self.running.lock().take();
         if let Some(Running { node, since, entry, lock }) = running {
             drop(entry);
-            let mut stopped = end_sibling(&node).and_then(|()| directory::touch(&self.directory.join("clean")));
-            if since.elapsed() >= tenure(worker) {
-                stopped = stopped.and_then(|()| directory::remove(&self.directory.join("due")));
+            let mut stopped = end_sibling(&node);
+            if !has_lost_directory(worker) {
+                stopped = stopped.and_then(|()| directory::touch(&self.directory.join("clean")));
+                if since.elapsed() >= tenure(worker) {
+                    stopped = stopped.and_then(|()| directory::remove(&self.directory.join("due")));
+                }
             }
             if let Err(error) = stopped {
                 worker.warn(format!("stopping the voter in {}: {}", self.directory.display(), error.text));
@@ -207,6 +211,10 @@ impl Companion for VoterHost {
     fn join(&self, deadline: Option<Clock>) -> bool {
         self.ended.wait(deadline.map_or(Duration::MAX, clock::until))
     }
+}
+
+fn has_lost_directory(worker: &Shared) -> bool {
+    worker.companion.get().is_some_and(|companion| companion.has_lost_directory())
 }
 
 /// A lease with its margin, and a second for the election.

@@ -276,8 +276,8 @@ class EventLog(EventLogBase):
             handle(event)
             event.done()
 
-    Every member that opens the log holds a full replica, which is on disk if the node has a `data_dir`. Each reader receives each
-    event once, in causal order: never before an event that its writer had read.
+    The stores hold the events. Without stores, every member that opens the log holds them, on disk if it has a `data_dir`. Each
+    reader receives each event once, in causal order: never before an event that its writer had read.
     """
 
     def append(self, data: Payload, topic: str = "", *, idempotency_key: Optional[IdempotencyKey] = None) -> Appended:

@@ -76,7 +76,7 @@ impl Stores {
         let is_running = |name| census.and_then(|census| census.get(name)).is_some_and(Listed::is_undoubted);
         let remedy = match silent.iter().all(|&name| is_running(name)) {
             true => "they seem to run, so check the network, and their warnings for a full disk or a deleted directory",
-            false => "start them, or run `bruit doctor` if they are running",
+            false => "start them; if they should be running, see the warnings, or run `bruit doctor`",
         };
         (format!("{} of {} stores are missing: {}", silent.len(), all.len(), list(&Vec::from_iter(silent))), remedy)
     }

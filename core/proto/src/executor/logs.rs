@@ -418,7 +418,7 @@ pub fn begin_call(host: &impl Host, log: &(impl LogLock + ?Sized), request: Requ
     step(host, log, |log, actions| log.call(host.now(), request, actions)).inspect(|_| log.wake_own_worker(host))
 }
 
-/// Returns the number of events without waiting. A client also asks a store, for the next call.
+/// Returns the number of events without waiting. A client also asks a store, now and at every [`tidy`].
 pub fn count(host: &impl Host, log: &(impl LogLock + ?Sized)) -> u64 {
     if log.lock(|log| log.log().is_client()) {
         step(host, log, |log, actions| log.apply(host.now(), actions, |log, out| log.recount(host.now(), out)));
@@ -512,7 +512,12 @@ pub(super) fn tidy(host: &impl Host, log: &(impl LogLock + ?Sized)) {
             return;
         }
         if log.lock(|log| log.log().is_client()) {
-            step(host, log, |log, actions| log.commit_places(host.now(), actions));
+            step(host, log, |log, actions| {
+                log.commit_places(host.now(), actions);
+                if log.log().is_counted() {
+                    log.apply(host.now(), actions, |log, out| log.recount(host.now(), out));
+                }
+            });
             return;
         }
         let error = store_places(log).and(store_bookmarks(log)).err();

@@ -25,7 +25,8 @@ impl Inner {
     pub(super) fn leave(&self, node: &Arc<Shared>, wait: Wait, leave: &dyn Fn() -> Result<()>) -> Result<()> {
         // A handler may call this during the start, or beside another leave.
         let turn = self.turn.try_lock().filter(|_| wait != Wait::Now && node.state() == NodeState::Running);
-        let (Some(_turn), Some(catalog)) = (turn, self.catalog()) else { return leave() };
+        let catalog = self.catalog().filter(|_| !self.has_lost_directory());
+        let (Some(_turn), Some(catalog)) = (turn, catalog) else { return leave() };
         if let Err(error) = self.find_heir(node, &catalog) {
             self.held.lock().has_heir = false;
             let rest =
@@ -49,11 +50,8 @@ impl Inner {
     /// Waits until another worker has opened the whole catalog, because a leave hands data over only to those.
     fn find_heir(&self, node: &Arc<Shared>, catalog: &Catalog) -> Result<()> {
         let is_supervised = self.settings.succession() != Succession::Unsupervised;
-        if let Some(voter) =
-            self.voter().filter(|_| is_supervised || other_workers(node).is_ok_and(|it| !it.is_empty()))
-        {
-            voter.outlast_lease(node);
-        }
+        let is_needed = || is_supervised || other_workers(node).is_ok_and(|it| !it.is_empty());
+        self.voter().inspect(|voter| voter.outlast_lease(node, is_needed));
         self.await_turn(node, catalog)?;
         if is_supervised && is_only_holder(node, catalog) && !self.proves_last(node) {
             self.await_successor(node)?;

@@ -3,12 +3,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::super::addresses::AddressEntry;
 use super::super::catalog::{Catalog, DIGEST_KEY};
 use super::super::recovery::{Recovery, Suspects};
 use super::super::{conversion, directory, log_error};
 use super::{COMMAND_KEY, Command, Inner, other_workers};
 use crate::node::Shared;
+use crate::node::services::Companion;
 use bruit_os::{clock, spawn};
 use bruit_proto::error::{Code, Error, Result};
 
@@ -40,24 +40,34 @@ impl Inner {
     fn follow_catalog(&self, node: &Arc<Shared>, catalog: &Catalog) {
         let (mut version, mut checked, mut reported) = (0, clock::mono(), String::new());
         while !self.retired.wait_for_view(node, version, CHECK) {
+            if self.has_lost_directory() {
+                return self.abandon_directory(node);
+            }
             version = node.view_version();
             let was_suspended = clock::mono().since(std::mem::replace(&mut checked, clock::mono())) > SUSPENSION;
             let rejoined = if was_suspended { self.rejoin(node) } else { Ok(()) };
-            let followed = rejoined.and_then(|()| catalog.scan()).and_then(|_| self.review_command(node));
-            let directory = self.settings.directory.display();
-            let text = match followed {
-                _ if self.held.lock().entry.as_ref().is_some_and(AddressEntry::is_gone) => format!(
-                    "{directory} has been deleted, emptied or moved, so these workers cannot store data, and new ones \
-                     cannot find them; stop all of them, and restore the directory if you need its data"
-                ),
-                Err(error) => format!("cannot follow the catalog in {directory}: {}", error.text),
-                Ok(()) => continue,
-            };
-            if text != reported && !self.retired.is_set() && node.state() == crate::types::NodeState::Running {
-                log_error(node, text.clone());
+            if let Err(Error { text, .. }) =
+                rejoined.and_then(|()| catalog.scan()).and_then(|_| self.review_command(node))
+                && text != reported
+                && !self.retired.is_set()
+                && node.state() == crate::types::NodeState::Running
+            {
+                log_error(node, format!("cannot follow the catalog in {}: {text}", self.settings.directory.display()));
                 reported = text;
             }
         }
+    }
+
+    /// New workers may create a directory at the same path, which neither this one nor its voter must touch.
+    fn abandon_directory(&self, node: &Arc<Shared>) {
+        self.retired.set();
+        self.voter().inspect(|voter| voter.close());
+        let text = format!(
+            "{} has been deleted, emptied or moved, so these workers cannot store data, and new ones cannot find them; \
+             stop all of them, and restore the directory if you need its data",
+            self.settings.directory.display()
+        );
+        log_error(node, text);
     }
 
     fn review_command(&self, node: &Arc<Shared>) -> Result<()> {

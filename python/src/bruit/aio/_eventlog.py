@@ -66,7 +66,7 @@ class EventLog(EventLogBase):
     """
 
     def __len__(self) -> int:
-        """Like `len` of a `bruit.EventLog`, but a client returns its last known count, and refreshes it in the background."""
+        """Like `len` of a `bruit.EventLog`, but a client returns its last known count, and then keeps that current."""
         return len(self._log)
 
     async def append(self, data: Payload, topic: str = "", *, idempotency_key: Optional[IdempotencyKey] = None) -> Appended:
