@@ -3,8 +3,9 @@
 huey: three producers enqueue tasks one at a time, and a consumer with two threads runs them and stores their results. CPU time
 sums all processes, including the server, which fsyncs every write as bruit does. Two more runs bound what a cheaper result store
 could gain: their consumer stores only the result that ends a producer's round, or their workers never open a queue.
-django, only with --only: three processes get and set one key at a time. To bound other designs, one backend only sends two thirds of its calls
-to the server, without a client library, and one keeps every value that it has read, as a near cache without invalidation would.
+django, only with --only: three processes get and set one key at a time. Two more backends bound other designs. One only sends
+two thirds of its calls to the server, without a client library. One keeps all that it has read, like a near cache without
+invalidation.
 move: the longest confirmed append at a client while the worker that runs the store exits, or is killed.
 disk: the directory's size after each worker has read a log of 20 MB.
 
