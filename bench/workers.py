@@ -5,7 +5,7 @@ sums all processes, including the server, which fsyncs every write as bruit does
 could gain: their consumer stores only the result that ends a producer's round, or their workers never open a queue.
 django, only with --only: three processes get and set one key at a time. Two more backends bound other designs. One only sends
 two thirds of its calls to the server, without a client library. One keeps all that it has read, like a near cache without
-invalidation.
+invalidation. Another run leaves all entries to a fourth process.
 move: the longest confirmed append at a client while the worker that runs the store exits, or is killed.
 disk: the directory's size after each worker has read a log of 20 MB.
 
@@ -91,7 +91,8 @@ if backend == "bare":
 elif backend == "redis":
     cache = django_redis.cache.RedisCache(f"redis://127.0.0.1:{place}", {})
 else:
-    cache = (Near if backend == "near" else bruit.django.Cache)(place, {"OPTIONS": {"edition": 2, "cache_standby": False}})
+    options = {"edition": 2, "cache_standby": backend == "standby"}
+    cache = (Near if backend == "near" else bruit.django.Cache)(place, {"OPTIONS": options})
 for line in sys.stdin:
     call = cache.get if line == "get\\n" else lambda key: cache.set(key, value)
     count, began = 0, time.perf_counter()
@@ -169,6 +170,8 @@ def django(server: str, backend: str) -> tuple[float, float]:
     """Returns the gets and the sets per second."""
     with tempfile.TemporaryDirectory() as directory, serving(server) as (_, port), contextlib.ExitStack() as stack:
         place = port if backend in ("redis", "bare") else directory
+        if backend == "standby":
+            ask([stack.enter_context(running(sys.executable, "-c", CACHE_USER, "bruit", place))], "set")
         users = [stack.enter_context(running(sys.executable, "-c", CACHE_USER, backend, place)) for _ in range(3)]
         *_, gets, sets = (sum(map(float, ask(users, call))) for call in ("set", "set", "get", "set"))
         return gets, sets
@@ -220,12 +223,15 @@ def rows(only: str | None, rounds: int, megabytes: int) -> Iterator[str]:
         yield compared("Idle CPU, share of a core", idle, their_idle, ".2%")
         yield compared("Bound: bruit's workers without huey", least_idle, their_idle, ".2%")
     if only == "django":
-        rates = [[rate for kind in ("bruit", "redis", "bare", "near") for rate in django(server, kind)] for _ in range(rounds)]
-        gets, sets, their_gets, their_sets, bare_gets, bare_sets, near_gets, _ = map(statistics.median, zip(*rates))
+        backends = ("bruit", "redis", "standby", "bare", "near")
+        rates = zip(*([rate for backend in backends for rate in django(server, backend)] for _ in range(rounds)))
+        gets, sets, their_gets, their_sets, one_gets, one_sets, bare_gets, bare_sets, near_gets, _ = map(statistics.median, rates)
         yield compared("Django cache, gets per second", gets, their_gets, ",.0f", True)
+        yield compared("With one idle process as the only owner", one_gets, their_gets, ",.0f", True)
         yield compared("Bound: only the round trips", bare_gets, their_gets, ",.0f", True)
         yield compared("Bound: a near cache without invalidation", near_gets, their_gets, ",.0f", True)
         yield compared("Django cache, sets per second", sets, their_sets, ",.0f", True)
+        yield compared("With one idle process as the only owner", one_sets, their_sets, ",.0f", True)
         yield compared("Bound: only the round trips", bare_sets, their_sets, ",.0f", True)
     if only in (None, "move"):
         with tempfile.TemporaryDirectory() as directory:
