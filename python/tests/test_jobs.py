@@ -145,7 +145,7 @@ def test_a_duplicate_name_is_refused_with_voters_and_a_warning_without(voter, no
     for tenant in "ab":
         every(node, "50ms")(lambda tenant=tenant: ran.add(tenant))
     until(lambda: len(ran) == 2)
-    assert "already registered" in caplog.text
+    until(lambda: "already registered" in caplog.text)
 
 
 @pytest.mark.parametrize("has_voters", [True, False])
