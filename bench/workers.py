@@ -256,7 +256,7 @@ def main() -> None:
         print(row, flush=True)
         table += f"{row}\n"
     if os.environ.get("BRUIT_UPDATE") == "1" and not arguments.only:
-        PAGE.write_text(TABLE.sub(lambda _: table, PAGE.read_text(encoding="utf-8")), encoding="utf-8")
+        PAGE.write_text(TABLE.sub(lambda _: table, PAGE.read_text(encoding="utf-8"), count=1), encoding="utf-8")
 
 
 if __name__ == "__main__":
