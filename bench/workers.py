@@ -3,9 +3,9 @@
 huey: three producers enqueue tasks one at a time, and a consumer with two threads runs them and stores their results. CPU time
 sums all processes, including the server, which fsyncs every write as bruit does. Two more runs bound what a cheaper result store
 could gain: their consumer stores only the result that ends a producer's round, or their workers never open a queue.
-django, only with --only: three processes get and set one key at a time. Two more backends bound other designs. One only sends
-two thirds of its calls to the server, without a client library. One keeps all that it has read, like a near cache without
-invalidation. Another run leaves all entries to a fourth process.
+django, only with --only: three processes get and set one key at a time. Further backends bound other designs. One skips
+Django's keys and pickling. One only sends two thirds of its calls to the server, without a client library. One keeps all that it
+has read, like a near cache without invalidation. Another run leaves all entries to a fourth process.
 move: the longest confirmed append at a client while the worker that runs the store exits, or is killed.
 disk: the directory's size after each worker has read a log of 20 MB.
 
@@ -37,6 +37,14 @@ PAGE = ROOT / "docs/design/performance.md"
 TABLE = re.compile(r"(?<=<!-- workers -->\n).*?(?=<!-- end -->)", re.DOTALL)
 
 TASKS, PRODUCERS, IDLE_SECONDS = 1000, 3, 5
+
+DJANGO_ROWS = {
+    "bruit": "Django cache, {} per second",
+    "standby": "With one idle process as the only owner",
+    "native": "Bound: no Python between the caller and the core",
+    "bare": "Bound: only unencrypted round trips",
+    "near": "Bound: a near cache without invalidation",
+}
 
 APPLICATION = """
 import sys, huey, huey.consumer, bruit, bruit.huey
@@ -85,6 +93,12 @@ class Bare(bruit.django.Cache):
     def set(self, key, value):
         self.call(key, b"SET", self.make_and_validate_key(key).encode(), pickle.dumps(value))
 
+class Native(bruit.django.Cache):
+    def __init__(self, *arguments):
+        super().__init__(*arguments)
+        client, data = self._cache.blocking()._client, pickle.dumps(value)
+        self.get, self.set = client.get, lambda key, _: client.set(key, data, 300.0, None)
+
 keys, value = [f"key-{number}" for number in range(1000)], "x" * 100
 if backend == "bare":
     server, pickled, cache = socket.create_connection(("127.0.0.1", int(place))), pickle.dumps(value), Bare("unused", {})
@@ -92,7 +106,7 @@ elif backend == "redis":
     cache = django_redis.cache.RedisCache(f"redis://127.0.0.1:{place}", {})
 else:
     options = {"edition": 2, "cache_standby": backend == "standby"}
-    cache = (Near if backend == "near" else bruit.django.Cache)(place, {"OPTIONS": options})
+    cache = {"near": Near, "native": Native}.get(backend, bruit.django.Cache)(place, {"OPTIONS": options})
 for line in sys.stdin:
     call = cache.get if line == "get\\n" else lambda key: cache.set(key, value)
     count, began = 0, time.perf_counter()
@@ -223,16 +237,13 @@ def rows(only: str | None, rounds: int, megabytes: int) -> Iterator[str]:
         yield compared("Idle CPU, share of a core", idle, their_idle, ".2%")
         yield compared("Bound: bruit's workers without huey", least_idle, their_idle, ".2%")
     if only == "django":
-        backends = ("bruit", "redis", "standby", "bare", "near")
-        rates = zip(*([rate for backend in backends for rate in django(server, backend)] for _ in range(rounds)))
-        gets, sets, their_gets, their_sets, one_gets, one_sets, bare_gets, bare_sets, near_gets, _ = map(statistics.median, rates)
-        yield compared("Django cache, gets per second", gets, their_gets, ",.0f", True)
-        yield compared("With one idle process as the only owner", one_gets, their_gets, ",.0f", True)
-        yield compared("Bound: only the round trips", bare_gets, their_gets, ",.0f", True)
-        yield compared("Bound: a near cache without invalidation", near_gets, their_gets, ",.0f", True)
-        yield compared("Django cache, sets per second", sets, their_sets, ",.0f", True)
-        yield compared("With one idle process as the only owner", one_sets, their_sets, ",.0f", True)
-        yield compared("Bound: only the round trips", bare_sets, their_sets, ",.0f", True)
+        backends = ("redis", *DJANGO_ROWS)
+        rates = [{backend: django(server, backend) for backend in backends} for _ in range(rounds)]
+        for column, calls in enumerate(("gets", "sets")):
+            median = {backend: statistics.median(rate[backend][column] for rate in rates) for backend in backends}
+            for backend, label in DJANGO_ROWS.items():
+                if (backend, calls) != ("near", "sets"):
+                    yield compared(label.format(calls), median[backend], median["redis"], ",.0f", True)
     if only in (None, "move"):
         with tempfile.TemporaryDirectory() as directory:
             fill(directory, megabytes)

@@ -12,6 +12,7 @@ import subprocess
 import sys
 import tarfile
 import threading
+import time
 
 import bruit
 import bruit.aio
@@ -70,12 +71,14 @@ def test_the_length_of_a_log_follows_the_store_without_blocking_an_event_loop(tm
         async with bruit.aio.worker(tmp_path, edition=2, store_timeout="60s") as node:
             log = await node.log("orders").settled(60)
             await log.append(b"second")
-            assert len(log) == 2
             with worker(tmp_path) as other:
                 other.log("orders").append(b"third")
-            until(lambda: len(log) == 3, 60)
+                began = time.monotonic()
+                assert len(log) == 3 or time.monotonic() - began >= 0.5, "the first call waits for the store"
+                other.log("orders").append(b"fourth")
+            until(lambda: len(log) == 4, 60)
             host.pause()
-            assert len(log) == 3
+            assert len(log) == 4
             host.resume()
 
     (host := script(HOST, str(tmp_path))).expect("up", 90)
@@ -148,17 +151,35 @@ def test_a_start_outwaits_a_predecessor_that_has_released_only_its_outer_lock(tm
             assert events(node) == [b"kept"]
 
 
+@pytest.mark.parametrize(("is_served", "takes_locks", "waits"), [(False, True, False), (True, False, False), (True, True, True)])
+def test_a_lone_worker_outlasts_an_overdue_lease_only_for_a_server_that_takes_locks(
+    tmp_path, monkeypatch, is_served, takes_locks, waits
+):
+    monkeypatch.setattr("bruit._workers.servers.has_successor", lambda: False if is_served else None)
+    due = tmp_path / "voter/due"
+    with worker(tmp_path, quorum_lease="3s" if waits else "20s") as node:
+        node.log("orders").append(b"17")
+        if takes_locks:
+            with contextlib.suppress(bruit.BusyError, bruit.TimeoutError):
+                node.lock("stock").acquire(timeout=0)
+        os.utime(due, (0, 0))
+    assert due.exists() != waits, "a voter that has run for a lease removes the file"
+
+
 def test_workers_report_a_deleted_directory_and_keep_out_of_its_successor(tmp_path, caplog):
     nodes = [worker(tmp_path / "shop", store_timeout="5s") for _ in range(2)]
     try:
-        log = nodes[1].log("orders")
+        log, stock, keys = nodes[1].log("orders"), nodes[1].map("stock"), nodes[1].agreed("keys")
         until(lambda: log.is_complete, 60)
         shutil.rmtree(tmp_path / "shop")
         until(lambda: caplog.text.count("shop has been deleted, emptied or moved") == 2, 60)
         with worker(tmp_path / "shop") as new:
             new.log("orders").append(b"new")
-        with pytest.raises(bruit.TimeoutError, match="warnings"):
-            log.append(b"lost")
+        writes = (lambda: log.append(b"lost"), lambda: stock.put("a", "1"), lambda: keys.put("a", "1"))
+        for call in (*writes, log.stats, lambda: keys.get("a"), nodes[1].lock("a").acquire, lambda: nodes[1].log("other")):
+            with pytest.raises(bruit.IoError, match="shop has been deleted"):
+                call()
+        assert nodes[1].cache("pages").set("a", "1"), "a cache needs no disk"
     finally:
         for node in nodes:
             with contextlib.suppress(bruit.TimeoutError):

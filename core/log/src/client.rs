@@ -228,6 +228,11 @@ impl Log {
         self.client.as_ref().is_some_and(|client| client.is_counted)
     }
 
+    /// Whether a store has yet to answer [`Log::recount`].
+    pub fn is_recounting(&self) -> bool {
+        self.client.as_ref().is_some_and(|client| client.recount.is_some())
+    }
+
     /// The reply, and the bytes that follow it.
     pub fn take_reply(&mut self, id: &CallId) -> Option<(Reply, Vec<u8>)> {
         let client = self.client.as_mut()?;

@@ -84,7 +84,7 @@ impl OpenHandle for Handle {
 
     #[inline]
     fn check(&self) -> Result<()> {
-        check_running(&self.node)?;
+        check_running(&self.node).and_then(|()| self.node.check_stores())?;
         if self.is_closed.load(SeqCst) {
             Err(Error::new(Code::State, "the log is closed; nothing changed"))
         } else {
@@ -522,8 +522,8 @@ impl EventLog {
         self.0.log.is_ordered
     }
 
-    /// Returns the approximate number of retained events, without blocking. A client returns the last count that it
-    /// knows. From the first call on, it asks a store twice a second in the background.
+    /// Returns the approximate number of retained events. At a client, the first call waits up to 0.5 s for a store.
+    /// Later calls do not block, and return a count that is refreshed twice a second.
     pub fn len(&self) -> u64 {
         match self.0.check() {
             Ok(()) => logs::count(&Member(&self.0.node), &*self.0.log),

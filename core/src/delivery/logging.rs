@@ -89,8 +89,6 @@ impl LogRing {
 
 /// One write per line, so that lines of different processes do not mix. There is nowhere to report its failure.
 pub(crate) fn write_to_stderr(level: i32, _target: &str, text: &str) {
-    // The line of an event begins with its kind.
-    let text = text.strip_prefix("WARNING ").unwrap_or(text);
     let line = format!("bruit: {}: {text}\n", if level < level::WARNING { "error" } else { "warning" });
     let _ = std::io::Write::write_all(&mut std::io::stderr(), line.as_bytes());
 }

@@ -172,13 +172,14 @@ impl Shared {
 }
 
 fn describe(event: &Event) -> String {
-    let kind = event.kind.name();
+    // The line's level already marks a warning.
+    let kind = if event.kind == EventKind::Warning { "" } else { event.kind.name() };
     let text = event.text.as_deref().unwrap_or("");
     match &event.member {
         Some(member) => format!("{kind} {} at {} {text}", member.name, member.address),
         None if event.kind == EventKind::Joined => format!("{kind} by {} contacts {text}", event.count),
         None => format!("{kind} {text}"),
     }
-    .trim_end()
+    .trim()
     .into()
 }

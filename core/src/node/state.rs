@@ -58,6 +58,20 @@ impl Shared {
         if self.is_forked() { Err(forked()) } else { Ok(()) }
     }
 
+    /// Like [`Shared::check`], for a call that needs the voters.
+    pub fn check_voters(&self) -> Result<()> {
+        self.check()?;
+        let loss = self.companion.get().and_then(|companion| companion.voter_loss());
+        loss.map_or(Ok(()), |text| Err(Error::new(Code::Io, text)))
+    }
+
+    /// Like [`Shared::check_voters`], for a collection or a log. A replica works without them.
+    pub fn check_stores(&self) -> Result<()> {
+        self.check_voters().or_else(|error| {
+            if error.code == Code::Io && self.config.lock().stores.is_empty() { Ok(()) } else { Err(error) }
+        })
+    }
+
     pub fn check_manual(&self) -> Result<()> {
         self.check()?;
         if self.delivery.is_manual {

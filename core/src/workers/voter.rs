@@ -114,6 +114,12 @@ impl VoterHost {
         }
     }
 
+    /// Whether a node in this process uses locks. The voter does for an ordered log.
+    pub fn serves_locks(&self, worker: &Arc<Shared>) -> bool {
+        let voter = self.running.lock().as_ref().map(|running| running.node.shared().clone());
+        voter.iter().chain([worker]).any(|node| node.peek(|live| live.engine.has_claimed()) == Some(true))
+    }
+
     fn run(&self, worker: &Arc<Shared>) {
         let (mut last_seen, mut failure) = (clock::instant(), None);
         while self.address().is_none() {

@@ -47,6 +47,9 @@ const SEQUENCER_STEPS: usize = 12;
 /// The size of a page on a congested link.
 const PAGE_MIN: usize = 32 << 10;
 
+/// How long a client's first [`count`] may block. Not derived: it covers a long round trip.
+const FIRST_COUNT: Duration = Duration::from_millis(500);
+
 /// The session of a log behind its lock, and its store.
 pub trait LogLock: SessionLock {
     /// Like [`SessionLock::session`].
@@ -418,11 +421,14 @@ pub fn begin_call(host: &impl Host, log: &(impl LogLock + ?Sized), request: Requ
     step(host, log, |log, actions| log.call(host.now(), request, actions)).inspect(|_| log.wake_own_worker(host))
 }
 
-/// Returns the number of events without waiting. A client also asks a store, now and at every [`tidy`].
+/// Returns the number of events. A client asks a store, now and at every [`tidy`], and awaits only the first answer.
 pub fn count(host: &impl Host, log: &(impl LogLock + ?Sized)) -> u64 {
-    if log.lock(|log| log.log().is_client()) {
+    if let Some(is_counted) = log.lock(|log| log.log().is_client().then(|| log.log().is_counted())) {
         step(host, log, |log, actions| log.apply(host.now(), actions, |log, out| log.recount(host.now(), out)));
         log.wake_own_worker(host);
+        if !is_counted {
+            host.wait(FIRST_COUNT, || !log.lock(|log| log.log().is_recounting()));
+        }
     }
     log.lock(|log| log.log().events())
 }

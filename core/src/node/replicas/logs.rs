@@ -8,6 +8,7 @@ use std::time::{Duration, Instant as Clock};
 use super::collections::has_new_members;
 use super::log_worker::LogWorker;
 use super::{DISK_THREADS_MAX, Member, OpenLog, check_opening, check_running, opening};
+use crate::delivery::task::Finally;
 use crate::files::data_dir::warn_if_ignored;
 use crate::node::Shared;
 use crate::node::simulated::not_simulated;
@@ -38,6 +39,8 @@ pub(crate) struct Logs {
     open: Mutex<SortedMap<CollectionId, Arc<OpenLog>>>,
     /// Held while a log is opened or closed, because the engine is called in between.
     pub(super) opening: Mutex<()>,
+    /// The messages for the log that is being opened. Its peers learn of it before it is listed.
+    pub(super) early: Mutex<Option<(CollectionId, LogWorker)>>,
     is_any: AtomicBool,
     /// Each with whether logs share it.
     workers: Mutex<Vec<(Arc<LogWorker>, bool)>>,
@@ -114,15 +117,25 @@ impl Logs {
         };
         let is_durable = matches!(home, LogHome::Directory(..));
         warn_if_ignored(node, name, options);
+        *self.early.lock() = Some((log_id(name), LogWorker::default()));
+        let _failed = Finally(|| *self.early.lock() = None);
+        self.is_any.store(true, Release);
         let (session, storage) = open_log(&host, &opening, access, home)?;
         let log = Arc::new(OpenLog::new(session, storage, &merged, self.worker(node, is_shared, is_durable)?));
-        self.open.lock().insert(log.id(), log.clone());
+        self.list(node, &log);
         if let Some(own) = options {
             stores::expect_options(&host, &*log, own);
         }
-        self.is_any.store(true, Release);
         self.wake();
         Ok(log)
+    }
+
+    fn list(&self, node: &Shared, log: &Arc<OpenLog>) {
+        let mut open = self.open.lock();
+        open.insert(log.id(), log.clone());
+        for delivery in self.early.lock().take().into_iter().flat_map(|(_, held)| held.take()) {
+            node.tally.event_log_dropped.fetch_add(u64::from(!log.worker.push(delivery)), Relaxed);
+        }
     }
 
     fn worker(&self, node: &Arc<Shared>, is_shared: bool, is_durable: bool) -> Result<Arc<LogWorker>> {
@@ -266,10 +279,14 @@ impl Logs {
         }
         let (has_data, has_news) = (!out.data.is_empty(), has_new_members(engine, &self.version) || out.wake);
         if has_data {
-            let open = self.open.lock();
-            let log_of = |delivery: &Delivery| open.get(&messages::collection(delivery.body.data())?);
-            for delivery in out.data.extract_if(.., |delivery| log_of(delivery).is_some()) {
-                if !log_of(&delivery).is_some_and(|log| log.worker.push(delivery)) {
+            let (open, early) = (self.open.lock(), self.early.lock());
+            let worker_of = |delivery: &Delivery| {
+                let id = messages::collection(delivery.body.data())?;
+                let early = early.as_ref().filter(|(opening, _)| *opening == id).map(|(_, held)| held);
+                open.get(&id).map(|log| &*log.worker).or(early)
+            };
+            for delivery in out.data.extract_if(.., |delivery| worker_of(delivery).is_some()) {
+                if !worker_of(&delivery).is_some_and(|worker| worker.push(delivery)) {
                     node.tally.event_log_dropped.fetch_add(1, Relaxed);
                 }
             }

@@ -50,8 +50,11 @@ impl Inner {
     /// Waits until another worker has opened the whole catalog, because a leave hands data over only to those.
     fn find_heir(&self, node: &Arc<Shared>, catalog: &Catalog) -> Result<()> {
         let is_supervised = self.settings.succession() != Succession::Unsupervised;
-        let is_needed = || is_supervised || other_workers(node).is_ok_and(|it| !it.is_empty());
-        self.voter().inspect(|voter| voter.outlast_lease(node, is_needed));
+        if let Some(voter) = self.voter() {
+            // A server's last worker delays all requests, so it waits only for an application that uses locks.
+            let has_company = || other_workers(node).is_ok_and(|it| !it.is_empty());
+            voter.outlast_lease(node, || has_company() || is_supervised && voter.serves_locks(node));
+        }
         self.await_turn(node, catalog)?;
         if is_supervised && is_only_holder(node, catalog) && !self.proves_last(node) {
             self.await_successor(node)?;

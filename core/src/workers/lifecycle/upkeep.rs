@@ -67,6 +67,9 @@ impl Inner {
              stop all of them, and restore the directory if you need its data",
             self.settings.directory.display()
         );
+        if self.settings.is_alone {
+            self.voter_loss.get_or_init(|| text.clone());
+        }
         log_error(node, text);
     }
 

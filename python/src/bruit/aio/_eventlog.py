@@ -66,7 +66,7 @@ class EventLog(EventLogBase):
     """
 
     def __len__(self) -> int:
-        """Like `len` of a `bruit.EventLog`, but a client returns its last known count, and then keeps that current."""
+        """Like `len` of a `bruit.EventLog`, but at a client only the first call waits for a store, for at most 0.5 s."""
         return len(self._log)
 
     async def append(self, data: Payload, topic: str = "", *, idempotency_key: Optional[IdempotencyKey] = None) -> Appended:

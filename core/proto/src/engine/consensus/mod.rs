@@ -101,6 +101,7 @@ pub(super) struct Agreement {
     witnessed_versions: (u64, u64),
     /// This node is leaving, and has ended its claims.
     is_retired: bool,
+    has_claimed: bool,
     /// This node was the Raft leader after the last turn.
     leads: bool,
     /// The leader after the last turn, and since when.
@@ -154,6 +155,7 @@ impl Agreement {
             witnessed: SortedSet::new(),
             witnessed_versions: (0, 0),
             is_retired: false,
+            has_claimed: false,
             is_durable: false,
             abstention: None,
             leads: false,
@@ -315,6 +317,7 @@ impl Engine {
             return Err(Error::new(Code::Limit, format!("this node has {most} claims already; nothing was claimed")));
         }
         let claim = Act::Claim { key: key.clone(), permits, priority, waits, delay_ms };
+        self.agreement.has_claimed = true;
         Ok(self.agree(now, out, |agreement, cx, _| agreement.client.submit_claim(cx.now, claim)))
     }
 
@@ -496,6 +499,11 @@ impl Engine {
     /// The sizes and limits of the local voter's bounded state.
     pub(super) fn agreement_loads(&self) -> [(&'static str, usize, usize); 4] {
         self.agreement.group.as_deref().map_or([("no voter", 0, 0); 4], Group::loads)
+    }
+
+    /// Whether this node has ever asked for a lock, a permit or an election.
+    pub fn has_claimed(&self) -> bool {
+        self.agreement.has_claimed
     }
 
     // --- leaving ---
