@@ -122,3 +122,18 @@ def test_a_killed_worker_causes_no_error_and_no_miss_with_two_copies(tmp_path, s
         victim.process.kill()
         for key, value in list(PAGES.items())[:100]:
             assert cache.get(key) == value and cache.incr(key) == int(value) + 1 and cache.delete(key)
+
+
+def test_a_worker_that_starts_after_a_kill_does_not_wait_for_the_victim(tmp_path, script):
+    # It cannot declare the victim dead in time, nor get its own proof of the exit.
+    options = {"edition": 2, "probe_interval": "10m", "leave_timeout": 1}
+    with bruit.worker(tmp_path, **options) as node:
+        cache = node.cache("pages", copies=2, timeout=60)
+        with bruit.worker(tmp_path, **options):
+            (victim := script(WRITER, str(tmp_path), "2")).expect("up", 90)
+        until(lambda: (stats := cache.stats()).is_settled and stats.members == 2, 60)
+        cache.set_many(PAGES)
+        victim.process.kill()
+        victim.process.wait()
+        with bruit.worker(tmp_path, **options) as newcomer:
+            assert newcomer.cache("pages", timeout=60).get_many(PAGES) == PAGES

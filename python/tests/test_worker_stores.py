@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import concurrent.futures
 import contextlib
 import os
 import pathlib
@@ -168,23 +169,28 @@ def test_a_lone_worker_outlasts_an_overdue_lease_only_for_a_server_that_takes_lo
 
 def test_workers_report_a_deleted_directory_and_keep_out_of_its_successor(tmp_path, caplog):
     nodes = [worker(tmp_path / "shop", store_timeout="5s") for _ in range(2)]
+    pool = concurrent.futures.ThreadPoolExecutor()
     try:
         log, stock, keys = nodes[1].log("orders"), nodes[1].map("stock"), nodes[1].agreed("keys")
         until(lambda: log.is_complete, 60)
+        cache = nodes[1].cache("pages")
+        nodes[0].lock("stock").acquire(timeout=60)
+        waiter = pool.submit(nodes[1].lock("stock").acquire, timeout=120)
         shutil.rmtree(tmp_path / "shop")
         until(lambda: caplog.text.count("shop has been deleted, emptied or moved") == 2, 60)
         with worker(tmp_path / "shop") as new:
             new.log("orders").append(b"new")
         writes = (lambda: log.append(b"lost"), lambda: stock.put("a", "1"), lambda: keys.put("a", "1"))
-        for call in (*writes, log.stats, lambda: keys.get("a"), nodes[1].lock("a").acquire, lambda: nodes[1].log("other")):
-            with pytest.raises(bruit.IoError, match="shop has been deleted"):
+        reads = (log.stats, lambda: keys.get("a"), lambda: cache.get("a"), lambda: nodes[1].log("other"))
+        for call in (*writes, *reads, nodes[1].lock("a").acquire):
+            with pytest.raises(bruit.FailedError, match="shop has been deleted"):
                 call()
-        assert nodes[1].cache("pages").set("a", "1"), "a cache needs no disk"
+        # The lock may pass on just before the waiter's node fails.
+        assert isinstance(waiter.exception(60), (bruit.FailedError, type(None)))
     finally:
         for node in nodes:
-            with contextlib.suppress(bruit.TimeoutError):
-                node.leave(1)
             node.stop()
+        pool.shutdown()
     with worker(tmp_path / "shop") as new:
         assert events(new) == [b"new"]
 

@@ -21,6 +21,7 @@ impl Cache {
             Packet::Segment(header) => _ = self.on_segment(now, from, &header, bytes, out),
             Packet::Goodbye { opening } => self.on_goodbye(from, opening),
             Packet::Roster { nonce, openings } => self.on_roster(now, from, nonce, openings),
+            Packet::Exited { runs } => self.on_exited(from, &runs),
             Packet::RollCall { .. } | Packet::Park { .. } => {}
         }
     }

@@ -307,6 +307,9 @@ impl Cache {
             self.beat(now);
         }
         self.agree(now, is_beat, out);
+        if !self.is_agreed {
+            self.report_exits(is_beat, out);
+        }
         self.merges.report_losses(out);
         self.dispatch(now);
         self.owner.run_transfers(now, (self.era, self.round), &mut self.links);

@@ -53,6 +53,8 @@ pub struct Link {
     /// The offset after this member's proposal, and whether the peer has accepted it.
     pub proposed: u64,
     pub has_accepted: bool,
+    /// The last round in which the peer was told of exits.
+    pub exits_round: u64,
     pub history: LinkHistory,
 }
 
@@ -79,6 +81,7 @@ impl Link {
             proposal: None,
             proposed: 0,
             has_accepted: false,
+            exits_round: 0,
             history: LinkHistory::default(),
         }
     }

@@ -23,6 +23,8 @@ pub struct Listing {
     pub is_live: bool,
     /// The member has left, or its process has exited.
     pub has_ended: bool,
+    /// The kernel has reported that exit to this node.
+    pub has_exited: bool,
     /// The member supports roll calls.
     pub can_answer: bool,
     pub opening: Option<u64>,
@@ -92,6 +94,27 @@ impl Cache {
         if self.links.get(&run).is_some_and(|link| link.opening <= opening) {
             self.unlink(run);
             self.forget_absence(run);
+        }
+    }
+
+    /// Reports proven exits to the members that have not accepted this ring. One that has started after an exit, or on
+    /// another machine, has no proof of its own, and would delay the agreement by two leases.
+    pub(super) fn report_exits(&mut self, is_beat: bool, out: &mut Output) {
+        let exited = self.members.table.iter().filter(|(_, it)| it.has_exited && it.opening.is_some());
+        let runs = Vec::from_iter(exited.map(|(&run, _)| run));
+        for (&to, link) in self.links.iter_mut().filter(|(_, link)| !link.has_accepted && link.location.is_some()) {
+            let is_new = core::mem::replace(&mut link.exits_round, self.round) != self.round;
+            if (is_new || is_beat) && !runs.is_empty() {
+                out.send(to, Packet::Exited { runs: runs.clone() }.bytes(self.id), false);
+            }
+        }
+    }
+
+    pub(super) fn on_exited(&mut self, from: RunId, runs: &[RunId]) {
+        for &run in runs {
+            if self.links.contains_key(&from) && self.links.contains_key(&run) {
+                self.on_goodbye(run, u64::MAX);
+            }
         }
     }
 

@@ -227,7 +227,7 @@ impl AgreedKeys {
     #[doc(hidden)]
     pub async fn refresh_task(&self, wait: Wait) -> Result<()> {
         let Keys { node, prefix, .. } = &*self.0;
-        node.check_voters().and_then(|()| self.copy())?;
+        self.copy()?;
         let (tx, rx) = oneshot::channel();
         node.call(|live, out, now| live.pending.agreements.refresh(&mut live.engine, now, prefix, tx, out))?;
         await_decision(node, rx, wait.deadline(), read_timed_out).await

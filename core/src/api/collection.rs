@@ -64,7 +64,7 @@ impl OpenHandle for Handle {
 
     #[inline]
     fn check(&self) -> Result<()> {
-        check_running(&self.node).and_then(|()| self.node.check_stores())?;
+        check_running(&self.node)?;
         if self.is_closed.load(SeqCst) {
             Err(Error::new(Code::State, "the collection is closed; nothing changed"))
         } else {

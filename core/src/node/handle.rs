@@ -3,7 +3,7 @@
 use std::sync::{Arc, Weak};
 
 use super::Shared;
-use super::services::{Flush, Opening, What};
+use super::services::{Flush, Opening};
 use bruit_proto::config::Config;
 use bruit_proto::error::Result;
 
@@ -60,7 +60,7 @@ impl Node {
 
     /// Runs `open` with the options to use. A worker records what its application opens, but not what tools do.
     pub(crate) fn open<T>(&self, opening: Opening<'_>, open: impl FnOnce(Option<&Config>) -> Result<T>) -> Result<T> {
-        if matches!(opening.what, What::Cache) { self.shared().check() } else { self.shared().check_stores() }?;
+        self.shared().check()?;
         let worker = self.shared().companion.get().filter(|_| self.0.1 == Holder::Application);
         let options = worker.and_then(|worker| worker.before_opening(&opening));
         let opened = open(options.as_ref().or(opening.options));

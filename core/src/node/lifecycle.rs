@@ -346,11 +346,12 @@ impl Shared {
         self.changed.notify_all();
     }
 
-    /// The driver thread has ended, or cannot serve this node.
-    pub(super) fn driver_failed(self: &Arc<Self>, text: &str) {
+    /// Fails this node, because its driver or its directory is gone.
+    pub(crate) fn fail_with(self: &Arc<Self>, text: &str) {
         let mut guard = self.live.lock();
         let live = guard.take();
         if live.is_some() {
+            self.failure.get_or_init(|| text.into());
             self.set_state(NodeState::Failed);
             drop(guard);
             self.end_as_failed(live, text.into());

@@ -136,6 +136,8 @@ pub(crate) struct Shared {
     pub services: Services,
     pub optional: Optional,
     pub companion: OnceLock<Arc<dyn Companion>>,
+    /// Why the node has failed.
+    failure: OnceLock<String>,
 }
 
 /// The parts of a node that own their state and locks.
@@ -235,6 +237,7 @@ impl Shared {
             },
             optional,
             companion: OnceLock::new(),
+            failure: OnceLock::new(),
             keys: Mutex::new(config.take_keys()),
             config: Mutex::new(Arc::new(config)),
         })

@@ -171,11 +171,6 @@ pub(crate) trait Companion: Send + Sync {
         false
     }
 
-    /// Why its only voter has stopped for good.
-    fn voter_loss(&self) -> Option<&str> {
-        None
-    }
-
     /// The node has begun to stop. Never blocks.
     fn close(&self);
 

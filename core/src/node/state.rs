@@ -58,20 +58,6 @@ impl Shared {
         if self.is_forked() { Err(forked()) } else { Ok(()) }
     }
 
-    /// Like [`Shared::check`], for a call that needs the voters.
-    pub fn check_voters(&self) -> Result<()> {
-        self.check()?;
-        let loss = self.companion.get().and_then(|companion| companion.voter_loss());
-        loss.map_or(Ok(()), |text| Err(Error::new(Code::Io, text)))
-    }
-
-    /// Like [`Shared::check_voters`], for a collection or a log. A replica works without them.
-    pub fn check_stores(&self) -> Result<()> {
-        self.check_voters().or_else(|error| {
-            if error.code == Code::Io && self.config.lock().stores.is_empty() { Ok(()) } else { Err(error) }
-        })
-    }
-
     pub fn check_manual(&self) -> Result<()> {
         self.check()?;
         if self.delivery.is_manual {
@@ -95,7 +81,10 @@ impl Shared {
     /// Returns the error for a call that needs a running engine.
     pub fn state_error(&self) -> Error {
         match self.state() {
-            NodeState::Failed => Error::new(Code::Failed, "the node has failed; stop it and make a new one"),
+            NodeState::Failed => {
+                let cause = self.failure.get().map(|text| format!(". Cause: {text}")).unwrap_or_default();
+                Error::new(Code::Failed, format!("the node has failed; stop it and make a new one{cause}"))
+            }
             NodeState::New => Error::new(Code::State, "the node is not started"),
             NodeState::Stopped => Error::new(Code::State, "the node is stopped"),
             _ if !self.delivery.callbacks.is_open() => Error::new(Code::State, "the node is stopping"),

@@ -237,7 +237,7 @@ impl Driven for Shared {
     }
 
     fn driver_failed(self: &Arc<Self>, text: &str) {
-        Shared::driver_failed(self, text);
+        self.fail_with(text);
     }
 
     fn driver_is_done(&self) {

@@ -8,7 +8,7 @@ mod leave;
 mod start;
 mod upkeep;
 
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::{Duration, Instant as Clock};
 
 use super::addresses::{AddressBook, AddressEntry, Listed};
@@ -57,8 +57,6 @@ struct Inner {
     closed: Latch,
     /// The node's address is listed.
     published: Latch,
-    /// Set once the deletion of the directory has stopped the only voter.
-    voter_loss: OnceLock<String>,
     /// Exists from a start until all is released.
     vacated: Mutex<Option<Arc<Latch>>>,
 }
@@ -101,7 +99,6 @@ impl Worker {
             retired: Latch::default(),
             closed: Latch::default(),
             published: Latch::default(),
-            voter_loss: OnceLock::new(),
             vacated: Mutex::default(),
         }))
     }
@@ -159,10 +156,6 @@ impl Companion for Worker {
 
     fn has_lost_directory(&self) -> bool {
         self.0.has_lost_directory()
-    }
-
-    fn voter_loss(&self) -> Option<&str> {
-        self.0.voter_loss.get().map(String::as_str)
     }
 
     fn close(&self) {

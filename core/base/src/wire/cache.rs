@@ -130,6 +130,11 @@ pub enum Packet {
     Park {
         max_bytes: u64,
     },
+    /// The sender has proof that the processes of these members have exited. Only a member that has sent [`Details`]
+    /// gets it.
+    Exited {
+        runs: Vec<RunId>,
+    },
 }
 
 /// Timestamps are nanoseconds on the monotonic clock of the member that took them.

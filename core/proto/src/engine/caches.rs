@@ -359,12 +359,12 @@ impl Engine {
     }
 
     fn cache_listing(&self, id: CollectionId, entry: &Entry) -> Listing {
-        let has_ended = entry.has_left()
-            || self.proven_exits().any(|run| run == entry.run)
-            || self.role_in(entry) == Role::ReadOnly;
+        let has_exited = self.proven_exits().any(|run| run == entry.run);
+        let has_ended = entry.has_left() || has_exited || self.role_in(entry) == Role::ReadOnly;
         Listing {
             is_live: entry.is_live() && !has_ended,
             has_ended,
+            has_exited,
             can_answer: entry.traits().flags & LISTS_REPLICAS != 0,
             opening: entry.metadata.collections().find(|&(open, _)| open == id).map(|(_, opening)| opening.get()),
         }

@@ -3,13 +3,14 @@
 use std::ops::Range;
 use std::sync::Arc;
 
-use bruit_proto::cache::Settings;
 use bruit_proto::cache::mutants::Rules;
+use bruit_proto::cache::{LEASE, Settings};
 use bruit_proto::config::Config;
 use bruit_proto::crdt::messages::CollectionId;
 use bruit_proto::outbox::Completion;
 use bruit_proto::time::Duration;
 use bruit_proto::view::EventKind;
+use bruit_proto::wire::announcement::Process;
 use bruit_proto::wire::cache::{Action, Operation};
 use bruit_sim::swarm::cache::{Mutant, run};
 use bruit_sim::world::address;
@@ -53,6 +54,7 @@ fn machines_with_keys() -> World {
         world.add(&format!("n{i}"), config);
         world.call(i, |engine, now, out| {
             engine.offer_replica_lists();
+            engine.set_process(Process { id: 1 + i as u32, marker: 3 });
             engine.open_cache(now, CollectionId(1), "cache", Settings { max_bytes: 64 << 20, copies: 2 }, out).unwrap();
         });
     }
@@ -79,6 +81,17 @@ fn call(world: &mut World, i: usize, keys: Range<u32>, action: Action, value: &[
     world.run_until(Duration::from_secs(60), |world| !world.completions(i).is_empty()).expect("the call ends");
     let [Completion::Cached { outcomes, .. }] = world.completions(i) else { panic!("another completion") };
     outcomes.as_ref().unwrap().iter().map(|outcome| outcome.value.to_vec()).collect()
+}
+
+#[test]
+fn one_members_proof_of_an_exit_spares_all_the_wait_for_its_lease() {
+    let world = &mut machines_with_keys();
+    let (run, began) = (world.run_id(5), world.now().mono);
+    world.kill(5);
+    world.call(4, |engine, now, out| engine.on_exit(now, run, out));
+    settle(world, &[0, 1, 2, 3, 4]);
+    assert!(world.now().mono < began + LEASE / 2);
+    assert!(call(world, 0, 0..2000, Action::Get, b"").iter().all(|value| value == b"old"));
 }
 
 /// Cuts off the last machine, where keys 0 to 199 are then written, while the others write keys 100 to 299.

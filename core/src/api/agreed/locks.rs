@@ -94,7 +94,7 @@ impl AgreedKeys {
     /// How long a try-lock gives the voters. In edition 2, `E_NO_QUORUM` if they are known to be down.
     #[doc(hidden)]
     pub fn try_lock_timeout(&self) -> Result<Duration> {
-        self.node().check_voters()?;
+        self.node().check()?;
         let config = self.node().config.lock().clone();
         if !config.behaviour().never_blocks_at_zero {
             return Ok(TRY_LOCK_TIMEOUT);
@@ -133,7 +133,7 @@ impl Claimed {
         delay_ms: u64,
         queue: Option<Arc<WatchQueue>>,
     ) -> Result<Claimed> {
-        node.check_voters()?;
+        node.check()?;
         let notifier = Arc::new(node.notifier());
         let (state, is_marked) = node.call(|live, out, now| {
             let id = live.engine.claim_with_delay(now, &key, how, delay_ms, out)?;

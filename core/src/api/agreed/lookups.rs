@@ -96,7 +96,7 @@ fn claimed_key(Contention { key, permits, holders, waiters, waiting, delayed }: 
 
 /// Returns `None` if a voter's protocol lacks the read.
 async fn look_up(node: &Arc<Shared>, lookup: Lookup, until: Option<Clock>) -> Result<Option<Found>> {
-    node.check_voters()?;
+    node.check()?;
     let (result, rx) = oneshot::channel();
     let number = begin(node, lookup, Reader { result, queue: None })?;
     let _forget = Finally(|| forget(node, number));

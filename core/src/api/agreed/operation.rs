@@ -24,7 +24,7 @@ pub(super) async fn submit(
     wait: Wait,
     begin: impl FnOnce(&mut Engine, Now, &mut Outbox) -> Result<Option<u64>>,
 ) -> Result<Option<Answer>> {
-    node.check_voters()?;
+    node.check()?;
     let (tx, rx) = oneshot::channel();
     let begun = node.call(|live, out, now| {
         let number = begin(&mut live.engine, now, out)?;
@@ -52,9 +52,8 @@ pub(super) async fn await_decision<T>(
 ) -> Result<T> {
     rx.receive(until).await.map_err(|error| match error {
         RecvTimeoutError::Disconnected => node.interrupted(),
-        RecvTimeoutError::Timeout => node
-            .check_voters()
-            .err()
-            .unwrap_or_else(|| timed_out(node.peek(|live| live.engine.lacks_quorum(clock::mono())) == Some(false))),
+        RecvTimeoutError::Timeout => {
+            timed_out(node.peek(|live| live.engine.lacks_quorum(clock::mono())) == Some(false))
+        }
     })
 }

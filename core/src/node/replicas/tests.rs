@@ -104,10 +104,10 @@ fn a_log_gets_the_messages_that_arrive_while_it_opens() {
     let (receiver, to, once) =
         (a.shared().clone(), a.members().unwrap().find("a").unwrap().run, std::sync::Once::new());
     let send = move || {
-        // The log counts this truncated call when it reads it.
-        let bytes = messages::start(log_id("orders"), bruit_proto::log::messages::CALL);
-        let call = [Outgoing { to, bytes, may_be_lost: false }];
-        b.shared().call(|live, out, now| live.engine.send_data(now, &call, out)).unwrap();
+        // The log counts this damaged event when it reads it.
+        let bytes = [messages::start(log_id("orders"), bruit_proto::log::messages::EVENTS), vec![0xff; 3]].concat();
+        let event = [Outgoing { to, bytes, may_be_lost: false }];
+        b.shared().call(|live, out, now| live.engine.send_data(now, &event, out)).unwrap();
         let early = &receiver.services.replicas.logs.early;
         crate::until::until(|| early.lock().as_ref().is_some_and(|(_, held)| held.has_messages()));
     };

@@ -130,8 +130,7 @@ impl<'a> Caller<'a> {
             Err(RecvTimeoutError::Timeout) => {
                 self.stop_waiting(id);
                 // The confirmation may have arrived just now.
-                let unconfirmed = || self.open.session(|session| session.unconfirmed(write, demand));
-                rx.try_receive().ok_or_else(|| self.node.check_stores().err().unwrap_or_else(unconfirmed))
+                rx.try_receive().ok_or_else(|| self.open.session(|session| session.unconfirmed(write, demand)))
             }
         }
     }

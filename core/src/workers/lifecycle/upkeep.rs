@@ -67,10 +67,8 @@ impl Inner {
              stop all of them, and restore the directory if you need its data",
             self.settings.directory.display()
         );
-        if self.settings.is_alone {
-            self.voter_loss.get_or_init(|| text.clone());
-        }
-        log_error(node, text);
+        // Nothing can serve such a client again, and its caches would be stale beside those of new workers.
+        if self.settings.is_alone && self.slot().is_none() { node.fail_with(&text) } else { log_error(node, text) }
     }
 
     fn review_command(&self, node: &Arc<Shared>) -> Result<()> {

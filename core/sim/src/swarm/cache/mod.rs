@@ -23,6 +23,7 @@ use bruit_proto::crdt::messages::CollectionId;
 use bruit_proto::outbox::Completion;
 use bruit_proto::rng::{Rng, mix};
 use bruit_proto::time::Duration;
+use bruit_proto::wire::announcement::Process;
 use bruit_proto::wire::cache::{Action, KEY_MAX, Operation};
 
 const ID: CollectionId = CollectionId(1);
@@ -138,6 +139,7 @@ impl Trial {
         let i = self.world.add(&format!("n{}", self.world.len()), config);
         self.world.call(i, |engine, _, _| {
             engine.offer_replica_lists();
+            engine.set_process(Process { id: 1 + i as u32, marker: 3 });
             engine.set_cache_rules(if is_old { Rules::without(Some(Mutant::OmitsDetails)) } else { self.rules });
         });
         i
@@ -184,7 +186,7 @@ impl Trial {
                 self.work(time)?;
                 self.open(i)?;
             }
-            Crash => self.world.kill(i),
+            Crash => self.crash(i),
             Outage => self.kill_machine_of(i),
             Pause => {
                 self.world.pause(i);
@@ -197,6 +199,15 @@ impl Trial {
             }
         }
         self.work(time)
+    }
+
+    /// Another member may get proof of the exit.
+    fn crash(&mut self, i: NodeIndex) {
+        let run = self.world.run_id(i);
+        self.world.kill(i);
+        if let Some(witness) = self.pick().filter(|_| self.rng.chance(1, 2)) {
+            self.world.call(witness, |engine, now, out| engine.on_exit(now, run, out));
+        }
     }
 
     fn kill_machine_of(&mut self, member: NodeIndex) {
