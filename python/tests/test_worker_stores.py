@@ -175,6 +175,7 @@ def test_workers_report_a_deleted_directory_and_keep_out_of_its_successor(tmp_pa
         until(lambda: log.is_complete, 60)
         cache = nodes[1].cache("pages")
         nodes[0].lock("stock").acquire(timeout=60)
+        reader = pool.submit(list, log.follow())
         waiter = pool.submit(nodes[1].lock("stock").acquire, timeout=120)
         shutil.rmtree(tmp_path / "shop")
         until(lambda: caplog.text.count("shop has been deleted, emptied or moved") == 2, 60)
@@ -187,12 +188,24 @@ def test_workers_report_a_deleted_directory_and_keep_out_of_its_successor(tmp_pa
                 call()
         # The lock may pass on just before the waiter's node fails.
         assert isinstance(waiter.exception(60), (bruit.FailedError, type(None)))
+        assert not concurrent.futures.wait([reader], 60).not_done
     finally:
         for node in nodes:
             node.stop()
         pool.shutdown()
     with worker(tmp_path / "shop") as new:
         assert events(new) == [b"new"]
+
+
+@pytest.mark.unix("SIGSTOP")
+def test_a_deleted_directory_ends_an_append_that_waits_for_the_store(tmp_path, script):
+    (host := script(HOST, str(tmp_path / "shop"))).expect("up", 90)
+    with worker(tmp_path / "shop", log_level=100) as node:
+        log = node.log("orders")
+        host.pause()
+        threading.Timer(0.2, shutil.rmtree, [tmp_path / "shop"]).start()
+        with pytest.raises(bruit.FailedError, match="shop has been deleted"):
+            log.append(b"lost")
 
 
 @pytest.mark.skipif(sys.platform != "linux" or os.geteuid() != 0, reason="it mounts a file system, which needs Linux and root")

@@ -134,6 +134,12 @@ impl Handle {
         reply.map_err(|error| if self.check().is_err() { self.interrupted() } else { error })
     }
 
+    /// The node's failure, if that is what has canceled a change.
+    fn explain_failure(&self, error: Error) -> Error {
+        let failure = self.check().err().filter(|it| it.code == Code::Failed && error.code == Code::Canceled);
+        failure.unwrap_or(error)
+    }
+
     fn not_caught_up(&self) -> Result<()> {
         let stall = bruit_proto::executor::SessionLock::session(&*self.log, |session| session.catch_up_stall());
         let stores = self.log.read(|log| Vec::from_iter(log.awaited_stores().map(|name| name.as_str())).join(", "));
@@ -301,7 +307,8 @@ impl EventLog {
     }
 
     fn append_confirmed(&self, events: &[(&str, &[u8])], key: Option<Key>) -> Result<(u64, bool)> {
-        let (last, is_duplicate) = self.0.log.append(&self.0.node, events, key)?;
+        let (last, is_duplicate) =
+            self.0.log.append(&self.0.node, events, key).map_err(|error| self.0.explain_failure(error))?;
         if self.appends_await_stores() {
             self.0.node.block_on(self.stores_task(last))?;
         }
@@ -356,7 +363,7 @@ impl EventLog {
                 if e.code == Code::Timeout && !handle.is_client() {
                     handle.not_caught_up().err().unwrap_or(e)
                 } else {
-                    e
+                    handle.explain_failure(e)
                 }
             }))
         })

@@ -355,6 +355,8 @@ impl Shared {
             self.set_state(NodeState::Failed);
             drop(guard);
             self.end_as_failed(live, text.into());
+            self.run(Work::Stop);
+            self.services.replicas.on_state_change();
         }
     }
 
