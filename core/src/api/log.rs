@@ -134,9 +134,9 @@ impl Handle {
         reply.map_err(|error| if self.check().is_err() { self.interrupted() } else { error })
     }
 
-    /// The node's failure, if that is what has canceled a change.
+    /// Prefers the node's failure to the error of a change that it has ended.
     fn explain_failure(&self, error: Error) -> Error {
-        let failure = self.check().err().filter(|it| it.code == Code::Failed && error.code == Code::Canceled);
+        let failure = self.check().err().filter(|it| it.code == Code::Failed);
         failure.unwrap_or(error)
     }
 
