@@ -169,13 +169,13 @@ def test_a_lone_worker_outlasts_an_overdue_lease_only_for_a_server_that_takes_lo
 
 def test_workers_report_a_deleted_directory_and_keep_out_of_its_successor(tmp_path, caplog):
     nodes = [worker(tmp_path / "shop", store_timeout="5s") for _ in range(2)]
-    pool = concurrent.futures.ThreadPoolExecutor()
+    pool = concurrent.futures.ThreadPoolExecutor(5)
     try:
         log, stock, keys = nodes[1].log("orders"), nodes[1].map("stock"), nodes[1].agreed("keys")
         until(lambda: log.is_complete, 60)
         cache = nodes[1].cache("pages")
         nodes[0].lock("stock").acquire(timeout=60)
-        reader = pool.submit(list, log.follow())
+        loops = [pool.submit(list, items) for items in (log.follow(), log.consume("billing"), nodes[1].messages(), stock.watch())]
         waiter = pool.submit(nodes[1].lock("stock").acquire, timeout=120)
         shutil.rmtree(tmp_path / "shop")
         until(lambda: caplog.text.count("shop has been deleted, emptied or moved") == 2, 60)
@@ -188,7 +188,7 @@ def test_workers_report_a_deleted_directory_and_keep_out_of_its_successor(tmp_pa
                 call()
         # The lock may pass on just before the waiter's node fails.
         assert isinstance(waiter.exception(60), (bruit.FailedError, type(None)))
-        assert not concurrent.futures.wait([reader], 60).not_done
+        assert all(isinstance(loop.exception(60), bruit.FailedError) for loop in loops)
     finally:
         for node in nodes:
             node.stop()
@@ -206,6 +206,24 @@ def test_a_deleted_directory_ends_an_append_that_waits_for_the_store(tmp_path, s
         threading.Timer(0.2, shutil.rmtree, [tmp_path / "shop"]).start()
         with pytest.raises(bruit.FailedError, match="shop has been deleted"):
             log.append(b"lost")
+
+
+@pytest.mark.unix("flock")
+def test_a_deleted_directory_ends_asyncio_loops_with_an_error(tmp_path):
+    async def drain(items):
+        return [item async for item in items]
+
+    async def main():
+        async with bruit.aio.worker(tmp_path / "shop", edition=2, log_level=100) as node, node.election("leader") as election:
+            log = await node.log("orders").settled(60)
+            sources = (log.follow(), log.consume("billing"), node.messages(), election.watch())
+            loops = asyncio.gather(*map(drain, sources), return_exceptions=True)
+            shutil.rmtree(tmp_path / "shop")
+            assert [type(error) for error in await asyncio.wait_for(loops, 60)] == [bruit.FailedError] * 4
+            with pytest.raises(bruit.FailedError, match="shop has been deleted"):
+                len(log)
+
+    asyncio.run(main())
 
 
 @pytest.mark.skipif(sys.platform != "linux" or os.geteuid() != 0, reason="it mounts a file system, which needs Linux and root")

@@ -292,6 +292,7 @@ class Election(ElectionBase):
                 # The state reports an outage.
                 with contextlib.suppress(NoQuorumError):
                     news.next(min(left, LOOK))
+        self._node._check_failure()
 
     def hand_over(self, to: str, timeout: Optional[Duration] = 10.0) -> None:
         """Transfer leadership to the candidate `to`, ahead of all others, and withdraw from the election.

@@ -106,6 +106,7 @@ class Stream(Generic[T]):
     def __next__(self) -> T:
         item = self._next(self._timeout)
         if item is None:
+            self._node._check_failure()
             raise StopIteration
         return item
 
@@ -134,6 +135,7 @@ class Stream(Generic[T]):
     async def __anext__(self) -> T:
         item = await self.anext(self._timeout)
         if item is None:
+            self._node._check_failure()
             raise StopAsyncIteration
         return item
 
@@ -207,6 +209,7 @@ class EventStream(Stream[E]):
     Iteration ends when:
 
     - the node has stopped or failed, and you have read all earlier events. Leaving alone does not end it; `Node.stop` does.
+      After a failure, edition 2 raises `FailedError` instead.
     - the stream is closed.
     - `timeout` passes without an event. You can then iterate again.
 

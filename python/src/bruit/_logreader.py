@@ -143,6 +143,7 @@ class LogReader(Stream[LogEvent]):
         native, log = self._native, f"log {self._log.name!r}"
         if self._is_closed:
             return
+        self._node._check_failure()
         if native.ended and not self._to_end:
             return
         if not native.is_finished:

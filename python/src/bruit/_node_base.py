@@ -864,6 +864,11 @@ class NodeBase:
         if self._pid != os.getpid() and self._native.state != 0:
             raise ForkedError("this node was started by another process; create a new node after forking")
 
+    def _check_failure(self) -> None:
+        """In edition 2, raise `FailedError` if the node has failed, so that a loop does not seem to end normally."""
+        if self.state is NodeState.FAILED and self.get("edition") != "1":
+            self._native.set_meta([])  # The core's error names the cause.
+
     def _check_stop(self, timeout: Optional[float]) -> None:
         if timeout != 0 and self._callbacks is not None and self._callbacks.is_current():
             raise DeadlockError("stop() would deadlock in a callback of the same node; use stop(timeout=0)")

@@ -71,6 +71,7 @@ class Consumer(Stream[Job]):
     def __next__(self) -> Job:
         job = self._ready() or next(filter(None, map(self._next, self._timeouts(time.monotonic))), None)
         if job is None:
+            self._node._check_failure()
             raise StopIteration
         return job
 
@@ -80,6 +81,7 @@ class Consumer(Stream[Job]):
         for timeout in self._timeouts(asyncio.get_running_loop().time):
             if job := await self.anext(timeout):
                 return job
+        self._node._check_failure()
         raise StopAsyncIteration
 
     def _timeouts(self, now: Callable[[], float]) -> Iterator[Optional[float]]:

@@ -110,6 +110,7 @@ def _cron_schedule(expression: str, timezone: Union[str, datetime.tzinfo]) -> _n
 def _decorator(
     call: str, node: NodeBase, schedule: _native.Schedule, name: Optional[str], tags: Tags, catch_up: bool
 ) -> Callable[[F], F]:
+    node._check_failure()
     if node.state is not NodeState.RUNNING and node._deferred is None:
         raise StateError(f"{call}: the node is not running; start it first")
 

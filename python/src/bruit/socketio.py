@@ -97,7 +97,7 @@ class Manager(_Transport, PubSubManager):  # type: ignore[misc]
         self._broadcast(data, _backends.TIMEOUT)
 
     def _listen(self) -> Iterator[bytes]:
-        yield from map(self._payload, self._messages)
+        yield from map(self._payload, iter(self._messages.next, None))
         # The node has stopped. Returning would log an error at every graceful exit.
         self.server.eio.create_event().wait()
 
@@ -109,7 +109,8 @@ class AsyncManager(_Transport, AsyncPubSubManager):  # type: ignore[misc]
         await when_writable(self.node, lambda: self._broadcast(data, 0.0), _backends.TIMEOUT)
 
     async def _listen(self) -> AsyncIterator[bytes]:
-        async for message in self._messages:
+        # Unlike iteration, this does not raise after a failure, which the base class would retry without a pause.
+        while (message := await self._messages.anext()) is not None:
             yield self._payload(message)
         # The node has stopped, and this is how the base class ends its task without an error.
         raise asyncio.CancelledError

@@ -370,6 +370,7 @@ class Election(ElectionBase):
                 # The state reports an outage.
                 with contextlib.suppress(NoQuorumError):
                     await news.anext(min(left, LOOK))
+        self._node._check_failure()
 
     async def hand_over(self, to: str, timeout: Optional[Duration] = 10.0) -> None:
         """See `bruit.Election.hand_over`. After cancellation this node has withdrawn, and `to` may be the leader."""

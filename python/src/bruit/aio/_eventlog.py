@@ -15,7 +15,6 @@ from bruit._logquery import IdempotencyKey, key_bytes
 from bruit._logreader import EventHandler
 from bruit._loop_waker import Expecting, finished
 from bruit._message import Payload, check_handler
-from bruit._states import NodeState
 from bruit.aio._collections import confirmed, exchanged
 from bruit.aio._handlers import Subscription
 
@@ -68,7 +67,8 @@ class EventLog(EventLogBase):
 
     def __len__(self) -> int:
         """Like `len` of a `bruit.EventLog`, but at a client only the first call waits for a store, for at most 0.5 s."""
-        return self._log.try_len() if self._node.state is NodeState.FAILED else len(self._log)
+        self._node._check_failure()
+        return len(self._log)
 
     async def append(self, data: Payload, topic: str = "", *, idempotency_key: Optional[IdempotencyKey] = None) -> Appended:
         """See `bruit.EventLog.append`. A cancelled call may still append the event."""
