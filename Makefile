@@ -73,7 +73,7 @@ help:
 	@echo 'make soak-features every feature under churn for an hour; fails on a leak or a timeout; ARGS=--help lists the options'
 	@echo "make sim           one simulation: ARGS='nodes=100 loss=0.1 kill=3 trials=20', or a file such as examples/sim/crash.scn"
 	@echo
-	@echo 'make bench         benchmarks, about 25 minutes; BRUIT_UPDATE=1 records the results'
+	@echo 'make bench         benchmarks, about 35 minutes; BRUIT_UPDATE=1 records the results'
 	@echo 'make bench-peers   the same workloads on similar libraries, over two hours; ARGS=--quick takes half an hour'
 	@echo 'make bench-regression  the short ones of them beside the last release, ten minutes; fails at 5 % worse'
 	@echo 'make bench-servers bruit beside Redis, Valkey, etcd, ZooKeeper and NATS, half an hour. Its parts take ARGS=--help:'

@@ -21,6 +21,7 @@ BENCHMARKS = {
     "failover": f"{PYTHON} bench/failover.py",
     "cli": f"{PYTHON} bench/cli.py build/release/bruit",
     "signing": f"{PYTHON} bench/signing.py",
+    "builds": ".venv/bin/python bench/build_times.py",
 }
 
 NUMBER = r"(\d[\d,]*(?:\.\d+)?)"
@@ -155,6 +156,10 @@ TABLES = {
                row("one turn of each of 200 nodes with 10000 members")),
         update("alive-1000", "Process a known ALIVE update", 1000, "ALIVE"),
         update("alive-10000", "Process a known ALIVE update", 10000, "ALIVE"),
+    ),
+    "builds": (
+        Figure("build-demo", "`make demo`, unoptimised, including its run", "s", "builds", row("make demo")),
+        Figure("build-release", "`make release`, the optimised C library", "s", "builds", row("make release")),
     ),
 }
 # fmt: on

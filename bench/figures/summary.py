@@ -76,6 +76,7 @@ OWN = {
         "puts-unsigned": "Puts in batches, unsigned",
         "puts-signed": "Puts in batches, signed",
     },
+    "builds": {"build-demo": "`make demo`", "build-release": "`make release`, the optimised C library"},
 }
 
 
