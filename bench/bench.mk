@@ -31,7 +31,7 @@ figures: $(VENV)/tested-with
 
 bench: tools build/bench/callbacks build/bench/collections build/bench/wheel cli
 	$(SAY) 'building the benchmarks'
-	@$(CARGO) bench --package bruit-core --no-run
+	@$(CARGO) bench --package bruit-core --bench '*' --no-run
 	@$(FIGURES) $(if $(filter 1,$(BRUIT_UPDATE)),record,run) $(ARGS)
 
 # Each library is built or installed below build/peers, and used as its users would use it. The output names those that could not

@@ -29,7 +29,7 @@ lint-workspaces: tools
 lint-python: test-tools build-wheel
 	$(BIN)/ruff check demo bench fuzz packaging tests python examples conanfile.py
 	cd python && ../$(BIN)/mypy src && ../$(BIN)/mypy --platform win32 --cache-dir ../build/mypy-windows src
-	$(BIN)/mypy --strict --cache-dir build/mypy bench/churn.py bench/failover.py bench/recycling.py bench/signing.py bench/workers.py fuzz/guided.py packaging/licenses.py tests/docs.py tests/install.py tests/mixed_cluster.py tests/nginx.py tests/sanitizers.py tests/size.py tests/faults tests/stages
+	$(BIN)/mypy --strict --cache-dir build/mypy bench/build_times.py bench/churn.py bench/failover.py bench/recycling.py bench/signing.py bench/workers.py fuzz/guided.py packaging/licenses.py tests/docs.py tests/install.py tests/mixed_cluster.py tests/nginx.py tests/sanitizers.py tests/size.py tests/faults tests/stages
 	@# Their libraries are not among the test tools. One run each, because Conan's two files have the same name.
 	for file in conanfile.py packaging/conan/conanfile.py packaging/trials; do \
 	  $(BIN)/mypy --strict --ignore-missing-imports --cache-dir build/mypy $$file || exit; done

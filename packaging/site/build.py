@@ -116,6 +116,16 @@ def table_of_contents() -> Iterator[dict[str, object]]:
         yield {section.partition("\n")[0]: [{title: os.path.normpath(f"docs/{page}")} for title, page in rows]}
 
 
+def qualify_methods(path: pathlib.Path) -> None:
+    """Adds its class to each Python method in the search index. Many classes share a name, which would also outrank the guides."""
+    index = json.loads(path.read_text(encoding="utf-8"))
+    for item in index["items"]:
+        page, _, anchor = item["location"].partition("#")
+        if page.startswith("reference/python/") and item["level"] == 3 and anchor.endswith(f".{item['title']}"):
+            item["title"] = anchor
+    path.write_text(json.dumps(index), encoding="utf-8")
+
+
 def main() -> None:
     shutil.rmtree(PAGES, ignore_errors=True)
     add(pathlib.Path("README.md"))
@@ -129,6 +139,7 @@ def main() -> None:
     command = [sys.executable, "-m", "zensical", "build", "--clean", "--strict", "--config-file", "site.yml"]
     if subprocess.run(command, cwd=BUILD, check=False).returncode != 0:
         sys.exit("the site generator failed: see its output above")
+    qualify_methods(BUILD / "site" / "search.json")
 
 
 if __name__ == "__main__":
