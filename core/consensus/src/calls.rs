@@ -67,6 +67,19 @@ mod tests {
     }
 
     #[test]
+    fn a_grant_is_pending_until_its_turn_has_published_the_lease() {
+        for (lease, outcome) in [(at(2), Ok(7)), (at(1), Err(Code::Lost))] {
+            let mut claims = Claims::default();
+            let claim = claims.add(1, Bytes::default(), ());
+            claims.note_lease(None);
+            claims.on_agreed(&Agreed::Granted { claim: 1, fence: 7 });
+            assert_eq!(code(claim.check(at(1), OnExpiry::Remember)), Code::Busy);
+            claims.note_lease(Some(lease));
+            assert_eq!(claim.check(at(1), OnExpiry::Remember).map_err(|error| error.code), outcome);
+        }
+    }
+
+    #[test]
     fn a_candidate_claims_again_at_once_after_a_loss_and_later_after_a_refusal() {
         let mut claims = Claims::default();
         let mut candidacy = Candidacy::new(Some(claims.add(1, Bytes::default(), ())));

@@ -34,10 +34,17 @@ pub const WITHDRAWN: &str = "the claim has ended: this node has left or stopped"
 /// The claims that the application has not released, by engine-assigned ID. `W` is the waiter that the driver wakes.
 pub struct Claims<W = ()> {
     entries: SortedMap<u64, Entry<W>>,
-    /// The lease's expiry in nanoseconds, or 0 without a session.
-    lease: Arc<AtomicU64>,
+    lease: Arc<Lease>,
     /// The last report of how long a new group still grants nothing.
     rest: Duration,
+}
+
+#[derive(Default)]
+struct Lease {
+    /// The expiry in nanoseconds, or 0 without a session.
+    until: AtomicU64,
+    /// How many turns have published it.
+    turns: AtomicU64,
 }
 
 struct Entry<W> {
@@ -61,9 +68,11 @@ pub struct ClaimState {
     /// The engine-assigned ID.
     pub id: u64,
     pub key: Bytes,
-    lease: Arc<AtomicU64>,
+    lease: Arc<Lease>,
     /// The fencing token, or 0 before the grant.
     fence: AtomicU64,
+    /// The turn that publishes the lease of the grant.
+    granted_in: AtomicU64,
     is_moving: AtomicBool,
     is_premature: AtomicBool,
     is_withdrawn: AtomicBool,
@@ -147,7 +156,10 @@ impl<W> Claims<W> {
         let Entry { state, blocker, waiter } = self.entries.get_mut(&claim)?;
         let was_pending = state.decision().is_none();
         match agreed {
-            Agreed::Granted { fence, .. } => state.fence.store(*fence, Release),
+            Agreed::Granted { fence, .. } => {
+                state.granted_in.store(self.lease.turns.load(Relaxed) + 1, Relaxed);
+                state.fence.store(*fence, Release);
+            }
             Agreed::Blocked { holder, .. } => {
                 *blocker = Some(holder.clone());
                 return None;
@@ -173,7 +185,8 @@ impl<W> Claims<W> {
     /// Publishes the lease's expiry. Call it in every turn, after the reports, so that the lease of a new session never
     /// covers a claim of the previous one.
     pub fn note_lease(&self, until: Option<Instant>) {
-        self.lease.store(until.map_or(0, Instant::as_nanos), Release);
+        self.lease.until.store(until.map_or(0, Instant::as_nanos), Release);
+        self.lease.turns.store(self.lease.turns.load(Relaxed) + 1, Release);
     }
 
     /// Withdraws all claims, because the engine is gone.
@@ -191,11 +204,14 @@ impl ClaimState {
     /// pending or being handed over, `E_LOST` if the lease has expired, or else the cause of the claim's end.
     pub fn check(&self, now: Instant, on_expiry: OnExpiry<'_>) -> Result<u64> {
         // The end is read last: the lease may belong to a later session, but then the end was published before it.
-        let (fence, lease) = (self.fence.load(Acquire), self.lease.load(Acquire));
+        let (fence, turns) = (self.fence.load(Acquire), self.lease.turns.load(Acquire));
+        let is_expired = self.lease.until.load(Acquire) <= now.as_nanos();
+        // Another thread can look between a grant and the end of its turn, and then sees the previous lease.
+        let is_early = is_expired && turns < self.granted_in.load(Relaxed);
         match self.end.get() {
             Some(end) => Err(end.clone()),
-            None if fence == 0 => Err(Error::new(Code::Busy, PENDING)),
-            None if lease <= now.as_nanos() => Err(self.expire(on_expiry)),
+            None if fence == 0 || is_early => Err(Error::new(Code::Busy, PENDING)),
+            None if is_expired => Err(self.expire(on_expiry)),
             None if self.is_moving.load(Acquire) => Err(Error::new(Code::Busy, MOVING)),
             None => Ok(fence),
         }
