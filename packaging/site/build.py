@@ -117,7 +117,7 @@ def table_of_contents() -> Iterator[dict[str, object]]:
 
 
 def qualify_methods(path: pathlib.Path) -> None:
-    """Adds its class to each Python method in the search index. Many classes share a name, which would also outrank the guides."""
+    """Adds its class to each Python method in the search index. A bare name is ambiguous, and outranks the guides."""
     index = json.loads(path.read_text(encoding="utf-8"))
     for item in index["items"]:
         page, _, anchor = item["location"].partition("#")
